@@ -90,7 +90,7 @@ pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{
     change_setting, cluster_backup, cluster_status, cluster_status_with_redis_rejections, force_remove_node, limits,
-    raise_level, remove_node, set_limits, settings, transfer_leader,
+    raise_level, redis_moves, remove_node, set_limits, set_redis_move, settings, transfer_leader,
 };
 pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
 pub use api::election::{Election, Leader, Leadership};
@@ -121,11 +121,12 @@ pub use leasehold_proto::v1::setting::Kind as SettingKind;
 pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
     GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange,
-    LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListTrackedResponse, LockInfo, LossReason, Mode,
-    NodeHealth, NodeStatus, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisRejection,
-    RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo,
-    SetLimitsResponse, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern,
-    TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListRedisMovesResponse, ListTrackedResponse, LockInfo,
+    LossReason, Mode, NodeHealth, NodeStatus, OwningSide, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase,
+    RedisMove, RedisRejection, RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess,
+    RoundTrip, SessionInfo, SetLimitsResponse, SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse,
+    TrackedLock, TrackedPattern, TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter,
+    WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

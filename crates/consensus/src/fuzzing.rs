@@ -201,6 +201,7 @@ fn peer_message_seeds() -> Vec<Vec<u8>> {
     let mut request = VoteRequest::new(sample_vote(), Some(log_id(9)));
     request.leadership_transfer_from = Some(sample_vote());
     let command = leasehold_state_machine::Command {
+        redis_sender: None,
         principal: None,
         not_after: None,
         operation: leasehold_state_machine::Operation::Tick,

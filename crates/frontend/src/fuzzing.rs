@@ -76,7 +76,7 @@ fn state_dependent_fields(operation: &Operation) -> &'static [&'static str] {
 
 fn apply_operation(machine: &mut StateMachine, operation: Operation) -> Outcome {
     let index = machine.last_applied().map_or(0, |entry| entry.index) + 1;
-    let command = Command { principal: None, not_after: None, operation };
+    let command = Command::new(operation);
     let batch = Batch { time: LogTime(index * MS_PER_ENTRY), stamped_by: LEADER_STAMP, commands: vec![command] };
     let mut effects = machine.apply(EntryId { leader: LEADER_STAMP, index }, &batch);
     let mut events = Vec::new();

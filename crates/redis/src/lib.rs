@@ -41,3 +41,6 @@ pub use transaction::Transaction;
 
 /// The master name, as in Redis's own examples. Most clients require one.
 pub const SENTINEL_MASTER_NAME: &str = "mymaster";
+/// The connection name of `leasehold redis move`. With a colon and the version of a move's record after it, the
+/// connection can use a closed namespace.
+pub const COPY_CLIENT_NAME: &str = "leasehold-copy";

@@ -13,9 +13,10 @@ pub use self::update_grant::*;
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS,
-    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
+    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_REDIS_MOVES,
     LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD,
-    LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RequestId, Setting, text,
+    LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RedisMove, RedisSender, RequestId, SetRedisMove,
+    Setting, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -41,9 +42,25 @@ pub struct Command {
     /// The log time after which `apply` rejects the command. `None` for commands that a node issues itself.
     pub not_after: Option<LogTime>,
     pub operation: Operation,
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub redis_sender: Option<RedisSender>,
 }
 
-tail!(Command: Command { operation, .. } => operation);
+impl Command {
+    /// Returns a command without a sender or a deadline, as a node issues for itself.
+    #[must_use]
+    pub fn new(operation: Operation) -> Self {
+        Self { principal: None, not_after: None, operation, redis_sender: None }
+    }
+
+    /// Like [`Operation::required_level`], but includes the fields of the command itself.
+    #[must_use]
+    pub fn required_level(&self) -> u32 {
+        self.operation.fixed_fields_level().max(self.tail_level())
+    }
+}
+
+tail!(Command { ..operation, 64 => redis_sender since LEVEL_REDIS_MOVES, });
 tail!(Operation:
     Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .. }) => acquire,
     Operation::Release(release) => release,
@@ -114,6 +131,8 @@ pub enum Operation {
     ChangeSetting(ChangeSetting),
     /// Sets the wall-clock time of this entry, for the history of tracked locks. Issued by the leader.
     SetWallClock { unix_ms: u64 },
+    /// Replaces the record of a move from or to a Redis, unless it has changed since it was read.
+    SetRedisMove(Box<SetRedisMove>),
 }
 
 impl Operation {
@@ -148,6 +167,7 @@ impl Operation {
             Self::ShortenGracePeriod(_) => LEVEL_SHORTEN_GRACE_PERIOD,
             Self::UpdateGrant(_) | Self::DeleteLatch(_) => LEVEL_GRANT_UPDATES,
             Self::ChangeSetting(_) | Self::SetWallClock { .. } => LEVEL_SETTINGS,
+            Self::SetRedisMove(_) => LEVEL_REDIS_MOVES,
         }
     }
 }
@@ -191,9 +211,15 @@ pub struct RestoreCluster {
     pub settings: Vec<Setting>,
     #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
     pub pattern_states: Vec<PatternState>,
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub redis_moves: Vec<RedisMove>,
 }
 
-tail!(RestoreCluster { 1 => settings since LEVEL_SETTINGS, 2 => pattern_states since LEVEL_PATTERN_STATES, });
+tail!(RestoreCluster {
+    1 => settings since LEVEL_SETTINGS,
+    2 => pattern_states since LEVEL_PATTERN_STATES,
+    3 => redis_moves since LEVEL_REDIS_MOVES,
+});
 
 /// A lost cluster that was replaced by a restore. If its nodes come back, they must not serve requests.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

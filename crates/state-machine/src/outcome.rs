@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::{DenialReason, FencingToken, LeaseId, Limit, LogTime, Mode};
+use crate::{DenialReason, FencingToken, LeaseId, Limit, LogTime, Mode, OwningSide, RedisMove};
 
 /// The result of one command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -424,6 +424,9 @@ pub enum Rejection {
     /// The client lacks permission.
     #[error(transparent)]
     Denied(#[from] DenialReason),
+    /// The command came from a Redis client, and its namespace is closed to those (M131).
+    #[error("{}", RedisMove::describe_closure(namespace, *owner))]
+    ClosedToRedis { namespace: String, owner: OwningSide },
 }
 
 /// Returns a human-readable description of when a cluster in its grace period will start granting locks.

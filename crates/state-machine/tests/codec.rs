@@ -11,6 +11,7 @@ use rand::{Rng, SeedableRng};
 fn sample_command() -> Command {
     Command {
         principal: Some("somebody".into()),
+        redis_sender: None,
         not_after: Some(LogTime(123_456_789)),
         operation: Operation::Acquire(Acquire {
             request: RequestId { client: u64::MAX, counter: 300 },
@@ -118,6 +119,7 @@ fn sample_operations() -> Vec<Operation> {
             token_required: true,
             settings: vec![Setting::RedisDatabase { database: 255, namespace: "n".into() }],
             pattern_states: vec![PatternState { locks: [("a".into(), true)].into(), ..PatternState::default() }],
+            redis_moves: Vec::new(),
         }),
         Operation::EndGracePeriod,
         Operation::RaiseCounters(RaiseCounters { minimum: u64::MAX }),
@@ -126,7 +128,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 11] {
+fn golden_operations() -> [(Operation, &'static [u8]); 12] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -148,6 +150,8 @@ fn golden_operations() -> [(Operation, &'static [u8]); 11] {
         let locks = vec![HeldLock { name: "a".into(), token: FencingToken(7) }];
         Operation::Release(Release { namespace: "n".into(), locks, all_or_nothing: false, exit_status })
     };
+    let [namespace, user, details] = ["n", "u", "d"].map(String::from);
+    let record = RedisMove { namespace, user, version: 7, owner: OwningSide::Redis, is_closed: true, details };
     let end_hold = EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: -9 };
     [
         (release(0), b"\x03\x01n\x01\x01a\x07\x00"),
@@ -161,16 +165,17 @@ fn golden_operations() -> [(Operation, &'static [u8]); 11] {
         (set(Setting::Tracked(pattern)), b"\x18\x00\x01\x01n\x02a*\x04\x05\x06\x07\x01"),
         (set(Setting::RateLimit { principal: "p".into(), per_second: 9 }), b"\x18\x00\x02\x01p\x09"),
         (Operation::SetWallClock { unix_ms: 7 }, b"\x19\x07"),
+        (
+            Operation::SetRedisMove(Box::new(SetRedisMove { record, previous_version: 6 })),
+            b"\x1a\x01n\x01u\x07\x01\x01\x01d\x06",
+        ),
     ]
 }
 
 fn sample_batch() -> (Batch, Bytes) {
     let mut commands = vec![sample_command()];
     commands.extend(
-        sample_operations()
-            .into_iter()
-            .chain(golden_operations().map(|(operation, _)| operation))
-            .map(|operation| Command { principal: None, not_after: None, operation }),
+        sample_operations().into_iter().chain(golden_operations().map(|(operation, _)| operation)).map(Command::new),
     );
     let encoded: Vec<Bytes> = commands.iter().map(codec::encode_command).collect();
     let batch = Batch { time: LogTime(99), stamped_by: LeaderStamp { term: 3, node: 2 }, commands };
@@ -187,9 +192,19 @@ fn batch_of_sample_operations_round_trips() {
 #[test]
 fn releases_updates_and_settings_have_the_documented_encoding() {
     for (operation, bytes) in golden_operations() {
-        let command = Command { principal: None, not_after: None, operation };
+        let command = Command::new(operation);
         assert_eq!(codec::encode_command(&command), [&[2, 0, 0], bytes].concat(), "{command:?}");
     }
+}
+
+#[test]
+fn redis_sender_follows_the_tail_of_the_operation() {
+    let operation = Operation::EndHold(EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: 3 });
+    let command =
+        Command { redis_sender: Some(RedisSender { user_hash: 9, copy_version: 7 }), ..Command::new(operation) };
+    let bytes = b"\x02\x00\x00\x13\x04\x05\x01\x06\x40\x01\x09\x07";
+    assert_eq!(codec::encode_command(&command), bytes[..]);
+    assert_eq!(codec::decode_command(bytes), Ok(command));
 }
 
 #[test]

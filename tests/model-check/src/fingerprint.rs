@@ -132,7 +132,7 @@ mod tests {
     }
 
     fn apply_operation(run: &Context, machine: &mut StateMachine, step: u8, operation: Operation) {
-        let command = Command { principal: None, not_after: None, operation };
+        let command = Command::new(operation);
         apply(machine, log_time(&run.scenario, step), vec![command]);
     }
 

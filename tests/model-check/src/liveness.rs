@@ -22,7 +22,7 @@ pub(super) fn find_violation(scenario: &Scenario, machine_state: &MachineState) 
             return Some(format!("held or awaited longer than {bound}: {:?}", read_view(scenario, &machine)));
         }
         let at = if scenario.seeded_bug == Some(SeededBug::FreezesLogTime) { start } else { at };
-        apply(&mut machine, at, vec![Command { principal: None, not_after: None, operation: Operation::Tick }]);
+        apply(&mut machine, at, vec![Command::new(Operation::Tick)]);
         entries += 1;
         if entries > 200 {
             return Some(format!("not over after {entries} entries: {:?}", read_view(scenario, &machine)));

@@ -87,7 +87,7 @@ fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
         (0..).zip(&scenario.clients).filter(|(_, plan)| plan.session.is_some_and(|session| session.initially_open));
     let operations =
         std::iter::once(bootstrap).chain(opened.map(|(client, _)| message::open_session_operation(scenario, client)));
-    let commands = operations.map(|operation| Command { principal: None, not_after: None, operation }).collect();
+    let commands = operations.map(Command::new).collect();
     apply(&mut machine, log_time(scenario, 0), commands);
     machine
 }

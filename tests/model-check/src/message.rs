@@ -120,7 +120,7 @@ impl Message {
                 reason: "the world says so".into(),
             }),
         };
-        Command { principal: None, not_after: self.call_deadline(scenario), operation }
+        Command { not_after: self.call_deadline(scenario), ..Command::new(operation) }
     }
 
     /// Returns the command's `not_after`, which is one retention period of request records after the send. Returns

@@ -66,6 +66,7 @@ fn handle_rejection(run: &Context, state: &mut State, message: &Message, rejecti
             | Rejection::FormatLevel { .. }
             | Rejection::NotBootstrapped
             | Rejection::GracePeriod { .. }
+            | Rejection::ClosedToRedis { .. }
             | Rejection::Denied(_)
     );
     match message.kind {

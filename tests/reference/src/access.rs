@@ -175,6 +175,7 @@ impl Model {
                 }
                 _ => vec![role(Role::Admin, "*")],
             },
+            Operation::SetRedisMove(change) => vec![role(Role::Admin, &change.record.namespace)],
             Operation::CloseLease(close) => vec![Permission::RenewOrRelease(close.lease)],
             Operation::CancelAcquire(cancel) => vec![Permission::CancelRequest(cancel.request)],
             Operation::Hold(hold) => vec![role(Role::Use, &hold.acquire.namespace)],

@@ -21,6 +21,7 @@ mod hold;
 mod latches;
 mod min_hold;
 mod queue;
+mod redis_moves;
 mod renew;
 mod rows;
 mod sessions;
@@ -38,8 +39,9 @@ pub use queue::{are_compatible, is_compatible};
 use leasehold_state_machine::{
     Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS,
     LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
-    LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD,
-    LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, Rejection, Revision,
+    LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
+    LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, RedisMove, Rejection,
+    Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,6 +73,8 @@ pub struct Model {
     tables: Tables,
     latches: latches::Latches,
     redis_databases: BTreeMap<u32, String>,
+    /// By namespace and user.
+    redis_moves: BTreeMap<(String, String), RedisMove>,
     rate_limits: BTreeMap<String, u32>,
     tracking: tracking::Tracking,
     access: access::AccessTable,
@@ -107,6 +111,7 @@ impl Model {
             tables: Tables::default(),
             latches: latches::Latches::default(),
             redis_databases: BTreeMap::new(),
+            redis_moves: BTreeMap::new(),
             rate_limits: BTreeMap::new(),
             tracking: tracking::Tracking::default(),
             access: access::AccessTable::default(),
@@ -157,7 +162,7 @@ impl Model {
         if let Some(not_after) = command.not_after.filter(|not_after| self.now > not_after.0) {
             return Outcome::Rejected(Rejection::DeadlineExceeded { not_after, now: LogTime(self.now) });
         }
-        let required = required_level(operation);
+        let required = if command.redis_sender.is_some() { LEVEL_REDIS_MOVES } else { required_level(operation) };
         if self.is_bootstrapped && required > self.level {
             return Outcome::Rejected(Rejection::FormatLevel { required, current: self.level });
         }
@@ -165,6 +170,9 @@ impl Model {
             && let Err(denied) = self.authorize(command)
         {
             return Outcome::Rejected(Rejection::Denied(denied));
+        }
+        if let Some(rejection) = self.reject_redis_client(command) {
+            return rejection;
         }
         self.exit_status = exit_status_of(operation);
         match operation {
@@ -194,6 +202,7 @@ impl Model {
             Operation::DeleteLatch(delete) => self.delete_latch(delete),
             Operation::ChangeSetting(change) => self.change_setting(change),
             Operation::SetWallClock { unix_ms } => self.set_wall_clock(*unix_ms),
+            Operation::SetRedisMove(change) => self.set_redis_move(change),
         }
     }
 
@@ -217,10 +226,12 @@ fn exit_status_of(operation: &Operation) -> i32 {
 /// Level 2 adds the rest of the lock model, such as sessions and the other modes. Level 3 adds abandoned calls,
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
 /// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
-/// states of patterns in a restore.
+/// states of patterns in a restore. Level 7 adds moves from and to a Redis.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         _ if exit_status_of(operation) != 0 => return LEVEL_EXIT_STATUS,
+        Operation::SetRedisMove(_) => return LEVEL_REDIS_MOVES,
+        Operation::Restore(restore) if !restore.redis_moves.is_empty() => return LEVEL_REDIS_MOVES,
         Operation::Restore(restore) if !restore.pattern_states.is_empty() => return LEVEL_PATTERN_STATES,
         Operation::Acquire(acquire) if acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,
         Operation::Hold(hold) if hold.acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_RESTORE, LEVEL_SETTINGS, Limit,
-    LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
+    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_REDIS_MOVES, LEVEL_RESTORE,
+    LEVEL_SETTINGS, Limit, LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster,
+    SetLimits,
 };
 
 use crate::validate::is_invalid_text;
@@ -49,6 +50,10 @@ impl Model {
             for state in &command.pattern_states {
                 self.level = self.level.max(LEVEL_PATTERN_STATES);
                 self.restore_pattern_state(state);
+            }
+            for record in &command.redis_moves {
+                self.level = self.level.max(LEVEL_REDIS_MOVES);
+                self.restore_redis_move(record);
             }
             self.grace_period_end = Some(self.now + command.grace_period_ms);
         }

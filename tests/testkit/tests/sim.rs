@@ -42,6 +42,7 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
         "slot-reused",
         "min-hold-through-follower",
         "slot-through-follower",
+        "redis/closed",
         "redis-string/extended",
         "redis-string/read",
         "redis-hash/extended",

@@ -9,8 +9,9 @@ use leasehold_proto::v1::change_setting_request::Change;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::{
     BackupRequest, ChangeSettingRequest, ChangeSettingResponse, GetLimitsRequest, GetLimitsResponse, LimitChange,
-    ListSettingsRequest, RaiseLevelRequest, RaiseLevelResponse, RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse,
-    Setting, StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    ListRedisMovesRequest, ListRedisMovesResponse, ListSettingsRequest, RaiseLevelRequest, RaiseLevelResponse,
+    RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse, SetRedisMoveRequest, Setting, StatusRequest,
+    StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use tonic::Code;
 
@@ -142,6 +143,19 @@ pub async fn change_setting(options: &ClientOptions, change: Change) -> Result<C
     let request = &ChangeSettingRequest { change: Some(change) };
     let call = |mut node: ClusterClient| async move { node.change_setting(request.clone()).await };
     call_cluster_service(options, CallKind::Idempotent, call).await
+}
+
+/// Returns the records of moves from and to a Redis. If `stale` is set, the node responds from its own state, which may
+/// lag. Older nodes do not support this call.
+pub async fn redis_moves(options: &ClientOptions, stale: bool) -> Result<ListRedisMovesResponse, Error> {
+    let call = |mut node: ClusterClient| async move { node.list_redis_moves(ListRedisMovesRequest { stale }).await };
+    call_cluster_service(options, CallKind::Read, call).await
+}
+
+/// Replaces the record of a move, without checking the Redis. Requires format level 7.
+pub async fn set_redis_move(options: &ClientOptions, request: &SetRedisMoveRequest) -> Result<(), Error> {
+    let call = |mut node: ClusterClient| async move { node.set_redis_move(request.clone()).await };
+    call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)
 }
 
 /// Determines whether a call is retried after an attempt with an unknown outcome.

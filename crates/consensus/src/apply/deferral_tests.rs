@@ -62,7 +62,7 @@ impl DeferralFixture {
     }
 
     fn apply(&self, operations: impl IntoIterator<Item = Operation>) {
-        let command = |operation| Command { principal: None, not_after: None, operation };
+        let command = Command::new;
         let batch =
             Batch { time: LogTime(0), stamped_by: LEADER, commands: operations.into_iter().map(command).collect() };
         let mut state = self.published.state.write();

@@ -79,7 +79,7 @@ impl GracePeriodMonitor {
 
     /// Proposes an operation and waits until it is applied or fails. The caller must check the state for the result.
     async fn propose(&self, operation: Operation) {
-        let command = codec::encode_command(&Command { principal: None, not_after: None, operation });
+        let command = codec::encode_command(&Command::new(operation));
         let (reply, outcome) = oneshot::channel();
         self.proposer.propose(Proposal { command, reply: Reply::Local(reply) });
         let _outcome = outcome.await;

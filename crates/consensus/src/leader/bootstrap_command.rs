@@ -117,6 +117,7 @@ impl BootstrapCommand {
                 .filter(|_| level >= LEVEL_PATTERN_STATES)
                 .map(|backup| backup.pattern_states.clone())
                 .unwrap_or_default(),
+            redis_moves: backup.map(|backup| backup.redis_moves.clone()).unwrap_or_default(),
         }))
     }
 }
@@ -151,7 +152,8 @@ fn counter_from_clock(unix: Duration) -> Result<u64, ClockBehindError> {
 
 /// Converts a duration to a counter value. The result exceeds the number of tokens that a cluster can issue in that
 /// time.
-pub(super) fn time_to_counter(time: Duration) -> u64 {
+#[must_use]
+pub fn time_to_counter(time: Duration) -> u64 {
     u64::try_from(time.as_nanos() * TOKENS_PER_SECOND / Duration::from_secs(1).as_nanos()).unwrap_or(u64::MAX)
 }
 
@@ -247,6 +249,7 @@ mod tests {
             access_required: false,
             settings: Vec::new(),
             pattern_states: Vec::new(),
+            redis_moves: Vec::new(),
         }
     }
 }

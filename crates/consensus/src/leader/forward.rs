@@ -215,7 +215,7 @@ pub(crate) fn propose_forwarded(
         let command = command.filter(|_| bytes <= COMMAND_BYTES_MAX).ok_or(bytes)?;
         let reply = Reply::Forwarded { id: forwarded.id, sender: results.clone() };
         // The sender checked the level against its own applied state, which may be ahead of or behind this node's.
-        if command.operation.required_level() > current_level() {
+        if command.required_level() > current_level() {
             reply.send(ProposalResult::LevelTooLow);
             continue;
         }

@@ -304,7 +304,7 @@ impl Proposer {
                 return None;
             }
         };
-        Some(codec::encode_command(&Command { principal: None, not_after: None, operation }))
+        Some(codec::encode_command(&Command::new(operation)))
     }
 
     /// Returns the highest format level that all initial members support.

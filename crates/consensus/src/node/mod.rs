@@ -41,6 +41,7 @@ pub use self::peer_queries::PeerQueryError;
 pub use self::redis_nodes::RedisNodeState;
 pub use self::remove_node::RemoveError;
 pub use self::submissions::{Completion, SubmitPipeline};
+pub use self::submit::Sender;
 pub use self::submit_outcome::SubmitOutcome;
 use crate::apply::checkpointer::Checkpointer;
 use crate::apply::published::PublishedState;

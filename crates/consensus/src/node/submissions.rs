@@ -91,7 +91,7 @@ impl<T: Send + 'static> SubmitPipeline<T> {
         let (Some(leader), true) = (leader, is_allowed) else {
             return self.submit_slow_path(tag, principal, operation, deadline);
         };
-        let command = match instance.encode_command(principal, operation, deadline) {
+        let command = match instance.encode_command(principal.into(), operation, deadline) {
             Ok(command) => command,
             Err(error) => return self.slow_submits.push(Box::pin(std::future::ready((tag, Err(error))))),
         };

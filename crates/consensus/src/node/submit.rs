@@ -5,7 +5,8 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use leasehold_state_machine::{
-    CALL_MS_MAX, Command, DenialReason, LOG_TIME_STEP_MS_MAX, LogTime, Operation, Outcome, Principal, Rejection, codec,
+    CALL_MS_MAX, Command, DenialReason, LEVEL_REDIS_MOVES, LOG_TIME_STEP_MS_MAX, LogTime, Operation, Outcome,
+    Principal, RedisSender, Rejection, codec,
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -16,6 +17,20 @@ use crate::types::clock::{deadline_after, time_until};
 use crate::types::{Member, RaftId, ReadError, SubmitError};
 
 type SubmitResult = Result<SubmitOutcome, SubmitError>;
+
+/// The client on whose behalf an operation is submitted.
+#[derive(Debug, Clone, Copy)]
+pub struct Sender {
+    /// `None` for an anonymous client, which has only the rights granted to everyone.
+    pub principal: Option<Principal>,
+    pub redis: Option<RedisSender>,
+}
+
+impl From<Option<Principal>> for Sender {
+    fn from(principal: Option<Principal>) -> Self {
+        Self { principal, redis: None }
+    }
+}
 
 /// The action to take after receiving a command's result.
 pub(super) enum NextStep {
@@ -43,19 +58,19 @@ impl Node {
 
     /// Like [`Node::submit`], but on behalf of a client. The caller must handle an ambiguous outcome.
     ///
-    /// `principal` is the client's authenticated identity, or `None` for an anonymous client, which has only the rights
-    /// granted to everyone. An unauthorized operation is denied without a log entry.
-    pub fn submit_as(
+    /// An unauthorized operation is denied without a log entry.
+    pub fn submit_as<S: Into<Sender>>(
         &self,
-        principal: Option<Principal>,
+        sender: S,
         operation: Operation,
         deadline: Instant,
-    ) -> impl Future<Output = SubmitResult> + Send + '_ {
+    ) -> impl Future<Output = SubmitResult> + Send + use<'_, S> {
+        let sender = sender.into();
         let required_level = operation.required_level();
-        let may_be_denied = self.state().check_submission(principal.as_ref(), &operation).is_err();
+        let may_be_denied = self.state().check_submission(sender.principal.as_ref(), &operation).is_err();
         // Encode the command before the first poll. Many of these futures exist at the same time, and they are smaller
         // if they do not hold the operation.
-        let command = self.instance.encode_command(principal, operation, deadline);
+        let command = self.instance.encode_command(sender, operation, deadline);
         async move {
             if required_level > self.instance.published.current_level()
                 && let Some(rejection) = Box::pin(self.check_level(required_level, deadline)).await?
@@ -166,7 +181,7 @@ impl RaftInstance {
 
     pub(super) fn encode_command(
         &self,
-        client: Option<Principal>,
+        sender: Sender,
         operation: Operation,
         deadline: Instant,
     ) -> Result<Bytes, SubmitError> {
@@ -176,8 +191,9 @@ impl RaftInstance {
             Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Tick => None,
             _ => Some(now.plus_ms(LOG_TIME_STEP_MS_MAX + remaining_ms)),
         };
-        let principal = client.map(|client| client.to_text());
-        let command = codec::encode_command(&Command { principal, not_after, operation });
+        let principal = sender.principal.map(|principal| principal.to_text());
+        let redis_sender = sender.redis.filter(|_| self.published.current_level() >= LEVEL_REDIS_MOVES);
+        let command = codec::encode_command(&Command { principal, not_after, operation, redis_sender });
         if command.len() > COMMAND_BYTES_MAX {
             return Err(SubmitError::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX });
         }
@@ -313,6 +329,7 @@ mod tests {
         let time_advanced = applied.wait_for(|_| node.state().now() > LogTime(0));
         tokio::time::timeout(TEST_TIMEOUT, time_advanced).await.expect("log time should advance").unwrap();
         let late = codec::encode_command(&Command {
+            redis_sender: None,
             principal: None,
             not_after: Some(LogTime(0)),
             operation: open_session(2),
@@ -333,7 +350,7 @@ mod tests {
         let (node, _) = testing::start_node(dir.path()).await;
         let denied = Outcome::Rejected(Rejection::Denied(DenialReason::UnknownToken));
         let now = deadline_after(TEST_TIMEOUT);
-        let command = node.instance.encode_command(None, open_session(1), now).unwrap();
+        let command = node.instance.encode_command(None.into(), open_session(1), now).unwrap();
         let result_for = |maybe_applied| {
             node.instance.interpret_outcome(&command, SubmitOutcome::new(denied.clone(), maybe_applied), now)
         };
@@ -356,7 +373,7 @@ mod tests {
         );
         assert_eq!(node.instance.leader_log_time.load(Ordering::Acquire), 70_000);
         let command =
-            codec::decode_command(&node.instance.encode_command(None, open_session(1), now).unwrap()).unwrap();
+            codec::decode_command(&node.instance.encode_command(None.into(), open_session(1), now).unwrap()).unwrap();
         assert_eq!(command.not_after, Some(LogTime(70_000 + LOG_TIME_STEP_MS_MAX)));
         node.shutdown().await;
     }

@@ -76,6 +76,7 @@ fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
         // Time, access rights, limits and the format level can change between two attempts.
         Rejection::DeadlineExceeded { .. }
         | Rejection::Denied(_)
+        | Rejection::ClosedToRedis { .. }
         | Rejection::Invalid { .. }
         | Rejection::BelowLowWaterMark { .. }
         | Rejection::FormatLevel { .. } => false,

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, PatternState, ReplacedCluster, Role, Setting,
-    StateMachine, TokenHash, TrackedPattern,
+    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove, ReplacedCluster, Role,
+    Setting, StateMachine, TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,8 +18,9 @@ use crate::types::NodeNumber;
 const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
 const CHECKSUM_PREFIX: &str = "\n# Checksum ";
 /// The format version. Increment it for each new section, which an older build would not restore.
-const FORMAT: u32 = 2;
-/// A backup without settings keeps this version, so that older builds can restore it.
+const FORMAT: u32 = 3;
+/// A backup gets the lowest version that has all its sections, so that older builds can restore it.
+const FORMAT_WITHOUT_REDIS_MOVES: u32 = 2;
 const FORMAT_WITHOUT_SETTINGS: u32 = 1;
 
 /// The long-lived state of a cluster.
@@ -51,6 +52,7 @@ pub struct Backup {
     pub access_required: bool,
     pub settings: Vec<Setting>,
     pub pattern_states: Vec<PatternState>,
+    pub redis_moves: Vec<RedisMove>,
 }
 
 /// The reason why a file cannot be used as a backup.
@@ -107,6 +109,8 @@ struct BackupFile {
     access: Vec<SavedPrincipal>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     settings: Vec<SavedSetting>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    redis_moves: Vec<RedisMove>,
 }
 
 /// An entry of [`Backup::settings`].
@@ -189,6 +193,7 @@ impl Backup {
             access_required: state.is_token_required(),
             settings: state.settings().to_vec(),
             pattern_states: state.pattern_states(),
+            redis_moves: state.redis_moves().to_vec(),
         })
     }
 
@@ -236,7 +241,12 @@ impl Backup {
         let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
         let content = BackupFile {
-            format: if self.settings.is_empty() { FORMAT_WITHOUT_SETTINGS } else { FORMAT },
+            format: match (self.redis_moves.is_empty(), self.settings.is_empty()) {
+                (true, true) => FORMAT_WITHOUT_SETTINGS,
+                (true, false) => FORMAT_WITHOUT_REDIS_MOVES,
+                (false, _) => FORMAT,
+            },
+            redis_moves: self.redis_moves.clone(),
             cluster: self.cluster.to_string(),
             created_at: self.format_created_at(),
             time: self.created_at_s,
@@ -319,6 +329,7 @@ impl BackupFile {
             principals: self.access.into_iter().map(SavedPrincipal::into_entry).collect(),
             pattern_states: self.settings.iter().filter_map(SavedSetting::pattern_state).collect(),
             settings: self.settings.into_iter().map(SavedSetting::into_setting).collect(),
+            redis_moves: self.redis_moves,
             access_required: self.access_required,
         })
     }
@@ -421,6 +432,7 @@ mod tests {
                 }),
                 Setting::RateLimit { principal: "billing".into(), per_second: 9 },
             ],
+            redis_moves: Vec::new(),
             pattern_states: vec![PatternState {
                 pattern: "cron/*".into(),
                 is_delegated: true,
@@ -477,8 +489,8 @@ mod tests {
             let content = content.rsplit_once(CHECKSUM_PREFIX).unwrap().0.to_owned();
             format!("{content}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(content.as_bytes()))
         };
-        let newer = signed(text.replace("format = 2", "format = 3\nmore = []"));
-        assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 3 });
+        let newer = signed(text.replace("format = 2", "format = 4\nmore = []"));
+        assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 4 });
         let wrong = signed(text.replace("leases_max = 77", "leases_max = 0"));
         assert!(matches!(other(&wrong), BackupError::Malformed(why) if why.contains("leases_max is 0")));
     }

@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     fn batch(operation: Operation) -> Batch {
-        let command = Command { principal: None, not_after: None, operation };
+        let command = Command::new(operation);
         Batch { time: LogTime(1), stamped_by: LeaderStamp::default(), commands: vec![command] }
     }
 

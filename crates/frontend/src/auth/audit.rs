@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use leasehold_consensus::AUDIT_TARGET;
 use leasehold_consensus::clock::Clock;
-use leasehold_state_machine::{ChangeAccess, ChangeLimits, ChangeSetting, ForceRelease, LimitChange, Setting};
+use leasehold_state_machine::{
+    ChangeAccess, ChangeLimits, ChangeSetting, ForceRelease, LimitChange, RedisMove, Setting,
+};
 use parking_lot::Mutex;
 use tracing::field::display;
 use tracing::info;
@@ -31,6 +33,7 @@ pub(crate) enum AuditAction {
     SetLimits(ChangeLimits),
     ChangeAccess(ChangeAccess),
     ChangeSetting(ChangeSetting),
+    SetRedisMove(RedisMove),
 }
 
 /// An audited action in progress. If the guard is dropped before `finish`, the result is logged as unknown.
@@ -131,6 +134,10 @@ impl AuditGuard {
                         info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, name, per_second, result, why, left_out);
                     }
                 }
+            }
+            AuditAction::SetRedisMove(RedisMove { namespace, user, owner, is_closed, .. }) => {
+                let (act, user) = (if *is_closed { "redis_close" } else { "redis_open" }, truncate_if_failed(user));
+                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, user, side = ?owner, result, why, left_out);
             }
             AuditAction::ChangeAccess(change) => {
                 let (act, name, rights) = access_change_fields(change);

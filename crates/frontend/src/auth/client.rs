@@ -2,7 +2,8 @@
 
 use std::net::SocketAddr;
 
-use leasehold_state_machine::{DenialReason, LEVEL_ACCESS, Principal, Role, StateMachine, TokenHash};
+use leasehold_consensus::Sender;
+use leasehold_state_machine::{DenialReason, LEVEL_ACCESS, Principal, RedisSender, Role, StateMachine, TokenHash};
 
 use super::audit;
 use crate::error::{CallError, CallResult};
@@ -19,6 +20,8 @@ pub(crate) struct ClientContext {
     pub(crate) address: Option<SocketAddr>,
     /// `None` if the client is anonymous.
     pub(crate) principal: Option<Principal>,
+    /// Set for a client of the Redis port.
+    pub(crate) redis: Option<RedisSender>,
 }
 
 /// Determines which quotas apply to a client.
@@ -45,6 +48,15 @@ impl QuotaClass {
 }
 
 impl ClientContext {
+    pub(crate) fn new(api: Api, address: Option<SocketAddr>, principal: Option<Principal>) -> Self {
+        Self { api, address, principal, redis: None }
+    }
+
+    /// Every command that a Redis client can cause must be submitted with this, so that it obeys M131.
+    pub(crate) fn sender(&self) -> Sender {
+        Sender { principal: self.principal, redis: self.redis }
+    }
+
     /// Checks that the client currently has `required_role` in `namespace`.
     pub(crate) fn check_role(&self, state: &StateMachine, required_role: Role, namespace: &str) -> CallResult<()> {
         let checked = state.check_access(self.principal.as_ref(), required_role, namespace);

@@ -181,7 +181,7 @@ impl CallHandler {
             }
         }
         let acquire = Operation::Acquire(acquire);
-        let outcome = guard.submit(&self.node, client.principal, acquire, time.deadline()).await;
+        let outcome = guard.submit(&self.node, client.sender(), acquire, time.deadline()).await;
         self.response_for_outcome(outcome, guard, &counted, &client)
     }
 
@@ -248,7 +248,7 @@ impl CallHandler {
         let outlives_call = survives_aborted_call(&acquire, &guard);
         let progress = {
             let acquire = Operation::Acquire(acquire);
-            let submit = guard.submit(&self.node, client.principal, acquire, time.deadline());
+            let submit = guard.submit(&self.node, client.sender(), acquire, time.deadline());
             tokio::select! {
                 biased;
                 outcome = submit => AcquireEvent::Outcome(outcome),

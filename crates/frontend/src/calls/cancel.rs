@@ -22,9 +22,9 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leasehold_consensus::clock::{deadline_after, time_until};
-use leasehold_consensus::{SubmitError, runtime};
+use leasehold_consensus::{Sender, SubmitError, runtime};
 use leasehold_state_machine::{
-    AbandonAcquire, Attempt, CancelAcquire, LEVEL_RESEND_TRACKING, Operation, Outcome, Principal, RequestId,
+    AbandonAcquire, Attempt, CancelAcquire, LEVEL_RESEND_TRACKING, Operation, Outcome, RequestId,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -168,16 +168,16 @@ impl CancelGuard {
     pub(crate) async fn submit<S: Submit>(
         &mut self,
         node: &S,
-        principal: Option<Principal>,
+        sender: Sender,
         acquire: Operation,
         deadline: Instant,
     ) -> SubmitResult {
         let armed = self.is_armed;
         let Some(job) = self.job.as_mut().filter(|job| armed && job.generated_id.is_none()) else {
-            return node.submit(principal, acquire, deadline).await;
+            return node.submit(sender, acquire, deadline).await;
         };
         let node = node.clone();
-        let submission = PendingAcquire(Box::pin(async move { node.submit(principal, acquire, deadline).await }));
+        let submission = PendingAcquire(Box::pin(async move { node.submit(sender, acquire, deadline).await }));
         job.acquire_state = AcquireState::Pending(submission);
         self.wait_for_outcome().await.expect("it was just submitted")
     }
@@ -268,7 +268,7 @@ async fn run_cancel_job<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeou
     loop {
         let deadline = deadline_after(timeouts.attempt);
         let deadline = final_deadline.map_or(deadline, |final_deadline| final_deadline.min(deadline));
-        let server_delay = match node.submit(None, operation.clone(), deadline).await {
+        let server_delay = match node.submit(None.into(), operation.clone(), deadline).await {
             Ok(_) | Err(SubmitError::Stopping) => return,
             // These cannot occur: a cancel is small, needs no permission (M94), and uses a format level that the
             // cluster had already reached.

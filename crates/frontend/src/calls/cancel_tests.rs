@@ -20,7 +20,7 @@ struct FlakyNode {
 impl Submit for FlakyNode {
     async fn submit(
         &self,
-        _principal: Option<Principal>,
+        _sender: leasehold_consensus::Sender,
         operation: Operation,
         _deadline: Instant,
     ) -> Result<Outcome, SubmitError> {
@@ -141,14 +141,14 @@ async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
     let mut setup = fixture(0);
     let mut guard = setup.queue.new_guard(REQUEST, 2, LEVEL_RESEND_TRACKING, None);
     let deadline = deadline_after(Duration::from_secs(20));
-    assert!(guard.submit(&setup.node, None, Operation::Tick, deadline).now_or_never().is_none());
+    assert!(guard.submit(&setup.node, None.into(), Operation::Tick, deadline).now_or_never().is_none());
     drop(guard);
     assert!(setup.operations.recv().now_or_never().is_none());
     setup.outcome.send_replace(Some(granted_outcome()));
     assert_eq!(next_operation(&mut setup.operations).await, Some(abandon_operation(2)));
 
     let mut guard = setup.queue.new_guard(REQUEST, 3, LEVEL_RESEND_TRACKING, None);
-    guard.submit(&setup.node, None, Operation::Tick, deadline).await.unwrap();
+    guard.submit(&setup.node, None.into(), Operation::Tick, deadline).await.unwrap();
     guard.disarm();
     assert_eq!(setup.drain_operations().await, [], "the response was delivered");
 }

@@ -106,7 +106,7 @@ impl CallHandler {
         } else {
             Operation::Renew(renew)
         };
-        self.node.submit_as(client.principal, operation, deadline).await
+        self.node.submit_as(client.sender(), operation, deadline).await
     }
 
     /// Submits exact renewals that are conditional on the renewal counts in the local state.

@@ -21,6 +21,7 @@ mod cancel;
 mod cluster;
 mod contended;
 mod counting;
+mod dapr_app_ids;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod generated_ids;
@@ -40,6 +41,7 @@ mod quotas;
 mod read;
 mod redaction;
 mod redis_assignments;
+mod redis_moves;
 mod redis_rejections;
 mod registry;
 mod release;
@@ -77,6 +79,7 @@ pub(crate) use self::call_metrics::CallTimer;
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::{CancelQueue, Timeouts};
 pub(crate) use self::counting::CountedCall;
+pub(crate) use self::dapr_app_ids::AppIdMonitor;
 use self::generated_ids::RequestIdGenerator;
 pub(crate) use self::hold::{HoldContext, end_hold_response};
 pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
@@ -99,6 +102,15 @@ use crate::error::{CallError, CallResult};
 use crate::options::FrontendOptions;
 use crate::watch::EventBus;
 
+/// The parts that receive the events of each applied entry. They exist before the node does.
+#[derive(Debug, Clone)]
+pub(crate) struct EventConsumers {
+    pub(crate) waits: Arc<WaitRegistry>,
+    pub(crate) hold_subscribers: Arc<HoldSubscribers>,
+    pub(crate) event_bus: Arc<EventBus>,
+    pub(crate) app_ids: Arc<AppIdMonitor>,
+}
+
 /// Handles all client calls on one node.
 pub(crate) struct CallHandler {
     node: Node,
@@ -107,6 +119,7 @@ pub(crate) struct CallHandler {
     wait_registry: Arc<WaitRegistry>,
     hold_subscribers: Arc<HoldSubscribers>,
     event_bus: Arc<EventBus>,
+    app_ids: Arc<AppIdMonitor>,
     memory_limit: Arc<MemoryLimit>,
     request_ids: Arc<RequestIdGenerator>,
     cancel_queue: CancelQueue,
@@ -135,11 +148,10 @@ impl CallHandler {
         node: Node,
         options: Arc<FrontendOptions>,
         health: NodeHealth,
-        wait_registry: Arc<WaitRegistry>,
-        hold_subscribers: Arc<HoldSubscribers>,
-        event_bus: Arc<EventBus>,
+        consumers: EventConsumers,
         stop: &CancellationToken,
     ) -> Arc<Self> {
+        let EventConsumers { waits: wait_registry, hold_subscribers, event_bus, app_ids } = consumers;
         let timeouts = Timeouts { attempt: options.default_timeout, total: options.call_max };
         let cancel_queue = CancelQueue::start(node.clone(), timeouts, stop.clone());
         let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
@@ -158,6 +170,7 @@ impl CallHandler {
             wait_registry,
             hold_subscribers,
             event_bus,
+            app_ids,
             memory_limit,
             request_ids,
             cancel_queue,

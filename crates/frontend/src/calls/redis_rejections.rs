@@ -56,7 +56,8 @@ impl CallHandler {
         v1::RedisRejections { entries, ..Default::default() }
     }
 
-    /// Returns the cluster status with the rejections of all nodes, in the namespaces that `client` may read.
+    /// Returns the cluster status with the rejections of all nodes and the warnings about Dapr, for the
+    /// namespaces that `client` may read.
     pub(crate) async fn status_with_redis_rejections(&self, client: &ClientContext) -> v1::StatusResponse {
         let query = self.query_peers::<v1::RedisRejections>(peer_queries::REDIS_REJECTIONS);
         let (status, mut responses) = tokio::join!(Box::pin(self.cluster_status()), Box::pin(query));
@@ -73,7 +74,11 @@ impl CallHandler {
         merge_entries(&mut all.entries);
         let state = self.node.state();
         all.entries.retain(|entry| client.check_role(&state, Role::Read, &entry.namespace).is_ok());
-        v1::StatusResponse { redis_rejections: Some(all), ..status }
+        let warnings = self.app_ids.warnings(state.now());
+        let warnings = warnings.filter(|(namespace, _)| client.check_role(&state, Role::Read, namespace).is_ok());
+        let advice = [status.advice].into_iter().chain(warnings.map(|(_, warning)| warning));
+        let advice = advice.filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; ");
+        v1::StatusResponse { redis_rejections: Some(all), advice, ..status }
     }
 }
 

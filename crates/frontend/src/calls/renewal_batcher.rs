@@ -128,7 +128,7 @@ async fn send_command<S: Submit>(node: &S, batch: Vec<RenewalJob>) {
     let Some(deadline) = batch.iter().map(|job| job.deadline).max() else { return };
     let leases: Vec<RenewLease> = batch.iter().flat_map(|job| job.leases.iter().copied()).collect();
     let renew = Operation::Renew(Renew { leases, all_or_nothing: false });
-    let error = match node.submit(principal, renew, deadline).await {
+    let error = match node.submit(principal.into(), renew, deadline).await {
         Ok(Outcome::Renewed(renewed)) => return distribute_results(batch, renewed),
         Ok(other) => CallError::from_outcome(other, "Renew"),
         Err(error) => error.into(),
@@ -167,7 +167,7 @@ mod tests {
     impl Submit for EchoNode {
         async fn submit(
             &self,
-            _principal: Option<Principal>,
+            _sender: leasehold_consensus::Sender,
             operation: Operation,
             _deadline: Instant,
         ) -> Result<Outcome, SubmitError> {

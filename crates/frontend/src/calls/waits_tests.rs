@@ -120,7 +120,7 @@ fn leader_loss_ends_waits_but_accepts_new_ones() {
 /// Returns a state machine as if restored from a snapshot: `REQUEST_ID` holds a lock, but no event was delivered for
 /// the grant.
 fn snapshot_with_grant() -> StateMachine {
-    let command = |operation| Command { principal: None, not_after: None, operation };
+    let command = Command::new;
     let bootstrap =
         BootstrapCluster { cluster: ClusterId(1), counter_start: 1, limits: Limits::default(), level: LEVEL_MAX };
     let acquire = Acquire {

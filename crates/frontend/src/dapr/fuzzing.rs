@@ -37,7 +37,7 @@ pub(crate) fn fuzz_lock_names(text: &str) -> bool {
     let (app, resource) = text.split_once('\n').unwrap_or(("", text));
     let api = Api::DaprHttp;
     let header_app_id = Some(app.as_bytes().to_vec());
-    let identity = crate::auth::ClientContext { api, address: None, principal: None };
+    let identity = crate::auth::ClientContext::new(api, None, None);
     let client = DaprClient { identity, token_app_id: None, listener_app_id: None, header_app_id };
     let mut is_valid = false;
     for key_prefix in [KeyPrefix::AppId, KeyPrefix::StoreName, KeyPrefix::None, KeyPrefix::from(app.to_owned())] {

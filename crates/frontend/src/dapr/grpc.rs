@@ -42,7 +42,7 @@ impl DaprGrpcService {
         let DaprIdentity { principal, app_id } = authenticated.unwrap_or_default();
         let address = call_limits::remote_address(request);
         let client = DaprClient {
-            identity: auth::ClientContext { api: Api::DaprGrpc, address, principal },
+            identity: auth::ClientContext::new(Api::DaprGrpc, address, principal),
             token_app_id: app_id,
             listener_app_id: self.listener_app_id.clone(),
             header_app_id: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),

@@ -128,7 +128,7 @@ impl ListenerState {
         let is_authenticated = authenticated.is_some();
         let DaprIdentity { principal, app_id } = authenticated.unwrap_or_default();
         let client = DaprClient {
-            identity: auth::ClientContext { api: Api::DaprHttp, address: Some(peer.address), principal },
+            identity: auth::ClientContext::new(Api::DaprHttp, Some(peer.address), principal),
             token_app_id: app_id,
             listener_app_id: self.listener_app_id.clone(),
             header_app_id: bytes(APP_ID_HEADER).map(<[u8]>::to_vec),

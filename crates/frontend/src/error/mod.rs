@@ -313,6 +313,7 @@ impl CallError {
                 | Rejection::PermitLimitConflict { .. }
                 | Rejection::NotHeld { .. }
                 | Rejection::FormatLevel { .. }
+                | Rejection::ClosedToRedis { .. }
                 | Rejection::Denied(_),
             )
             | Self::RaiseLevel(

@@ -24,7 +24,7 @@ pub(super) fn authenticate<T>(api: Api, request: &Request<T>, calls: &CallHandle
         Some(token) => principal_for_token(token, &calls.node().state()),
         None => None,
     };
-    ClientContext { api, address: call_limits::remote_address(request), principal }
+    ClientContext::new(api, call_limits::remote_address(request), principal)
 }
 
 /// Authenticates the client and starts counting and timing the call.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_state_machine::{AccessEntry, Principal, TokenHash};
+use leasehold_state_machine::{AccessEntry, Principal, RedisSender, TokenHash};
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::auth::{PasswordPrincipal, QuotaClass, has_token_prefix};
@@ -13,6 +13,7 @@ use crate::options::{DEFAULT_USER, PASSWORD_BYTES_MAX, RedisOptions};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Account {
     pub(super) user: String,
+    pub(super) user_hash: u64,
     /// The selected database.
     pub(super) database: i32,
     /// The namespace of the selected database.
@@ -35,6 +36,7 @@ impl Account {
     fn new(user: &str, namespace: &str, credential: Credential) -> Self {
         Self {
             user: user.into(),
+            user_hash: RedisSender::hash_user(user),
             database: 0,
             namespace: namespace.into(),
             default_namespace: namespace.into(),

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use leasehold_redis::{
     Command, Protocol, Reply, Request, SENTINEL_MASTER_NAME, ScriptCommand, Sha1, Subscription, parse,
 };
-use leasehold_state_machine::{HolderSummary, Principal};
+use leasehold_state_machine::{HolderSummary, Principal, RedisSender};
 
 use super::accounts::Account;
 use super::errors::{self, CommandError, Result};
@@ -50,6 +50,8 @@ pub(super) struct RedisClient {
     /// `None` until the client authenticates, if a password is required.
     account: Option<Arc<Account>>,
     name: Bytes,
+    /// See [`RedisSender::copy_version`]. The copy of a move announces it in `name`.
+    copy_version: u32,
     pub(super) library_name: Bytes,
     library_version: Bytes,
     transactions: TransactionState,
@@ -99,6 +101,7 @@ impl RedisClient {
             protocol: Protocol::default(),
             account: server.accounts.default_account(),
             name: Bytes::new(),
+            copy_version: 0,
             library_name: Bytes::new(),
             library_version: Bytes::new(),
             transactions: TransactionState::default(),
@@ -188,10 +191,13 @@ impl RedisClient {
             Command::Ping(text) if self.protocol == Protocol::Resp2 && !self.subscriptions.is_empty() => {
                 Reply::Array(vec![Reply::text("pong"), Reply::Bulk(text.unwrap_or_default())])
             }
-            Command::Ping(None) => Reply::Status("PONG".into()),
-            Command::Ping(Some(text)) | Command::Echo(text) => Reply::Bulk(text),
+            Command::Ping(text) => {
+                self.check_open(server, &account)?;
+                text.map_or_else(|| Reply::Status("PONG".into()), Reply::Bulk)
+            }
+            Command::Echo(text) => Reply::Bulk(text),
             Command::Client(command) => self.handle_client_command(&command, &account),
-            Command::Info(sections) => Reply::text(info::render(server, self.port_kind, &sections)),
+            Command::Info(sections) => Reply::text(info::render(server, self.port_kind, &account, &sections)),
             Command::CommandTable(reply) => reply,
             Command::Quit => return Ok(CommandResponse { closes_connection: true, ..Reply::ok().into() }),
             Command::Reset => {
@@ -337,7 +343,20 @@ impl RedisClient {
     }
 
     fn identity_for(&self, principal: Option<Principal>) -> auth::ClientContext {
-        auth::ClientContext { api: metrics::Api::Redis, address: Some(self.peer), principal }
+        auth::ClientContext::new(metrics::Api::Redis, Some(self.peer), principal)
+    }
+
+    fn sender(&self, account: &Account) -> RedisSender {
+        RedisSender { user_hash: account.user_hash, copy_version: self.copy_version }
+    }
+
+    /// Fails a health check while the client's namespace is closed. It must not wait for a leader, so it may be stale.
+    fn check_open(&self, server: &RedisServer, account: &Account) -> Result<()> {
+        if self.port_kind == PortKind::Sentinel || self.quota_class(server) == auth::QuotaClass::Unauthenticated {
+            return Ok(());
+        }
+        let state = server.calls.node().state();
+        Ok(state.check_open_to(self.sender(account), &account.namespace).map_err(CallError::from)?)
     }
 
     /// Starts a command's timing and resolves the client's identity, for a command that requires authorization.
@@ -349,6 +368,7 @@ impl RedisClient {
     ) -> CommandContext<'a> {
         let timing = self.call_timing(server);
         let identity = self.identity_for(account.principal(&server.calls, timing).await);
+        let identity = auth::ClientContext { redis: Some(self.sender(account)), ..identity };
         let client_name = std::str::from_utf8(&self.name).unwrap_or_default();
         CommandContext { server, timing, account, identity, argv, stream: &self.stream, peer: self.peer, client_name }
     }

@@ -8,11 +8,11 @@
 //! - redis-py drops the connection on LOADING.
 //!
 //! A command that may have been applied must not be retried without the application's knowledge. Nor would a retry
-//! help, because the node has already waited for a leader until the call's deadline. The one exception is in
-//! [`super::drain`], for commands that were not executed.
+//! help, because the node has already waited for a leader until the call's deadline. The exceptions are for commands that
+//! were not executed: in [`super::drain`], and in a closed namespace, where a proxy is about to lead to the other side.
 
 use leasehold_redis::{CommandRejection, Reply};
-use leasehold_state_machine::DenialReason;
+use leasehold_state_machine::{DenialReason, Rejection};
 
 use crate::error::{CallError, status};
 
@@ -55,6 +55,7 @@ impl CommandError {
                         | CallError::RateLimited { .. }
                 );
                 let code = match error.denial_reason() {
+                    None if matches!(error, CallError::Rejected(Rejection::ClosedToRedis { .. })) => "TRYAGAIN",
                     None => "ERR",
                     Some(DenialReason::TokenRequired) => "NOAUTH",
                     Some(DenialReason::UnknownToken) => "WRONGPASS",

@@ -32,7 +32,7 @@ use leasehold_proto::v1;
 use leasehold_redis::{
     Budget, CommandRejection, CompanionKey, Effect, Entry, Environment, Evaluation, KeyCommand, Reply, Script, names,
 };
-use leasehold_state_machine::{DenialReason, HolderSummary, Role};
+use leasehold_state_machine::{DenialReason, HolderSummary, Role, StateMachine};
 
 use self::counting::{ProgramCounter, blocking_key};
 use self::effects::{EffectOutcome, Execution};
@@ -68,6 +68,11 @@ impl CommandContext<'_> {
     /// Rejects a client that lacks read access to its namespace.
     fn check_read_access(&self) -> Result<(), CallError> {
         self.identity.check_role(&self.server.calls.node().state(), Role::Read, &self.account.namespace)
+    }
+
+    /// Rejects a client whose namespace is closed (M131). `apply` repeats this check for a write.
+    fn check_open(&self, state: &StateMachine) -> Result<(), CallError> {
+        Ok(self.identity.redis.map_or(Ok(()), |sender| state.check_open_to(sender, &self.account.namespace))?)
     }
 
     /// Authorizes evaluation over these locks. The error does not depend on their state.
@@ -153,15 +158,15 @@ pub(super) async fn execute(
             is_fresh = false;
         }
         let clock = if is_fresh { server.calls.read_barrier(timing).await? } else { None };
-        let locks = {
+        let (locks, open) = {
             let state = server.calls.node().state();
             counter.count_once(&state, if is_read { Role::Read } else { Role::Use });
-            LockSnapshot::read(&state, namespace, names, clock, reserved.as_deref())
+            (LockSnapshot::read(&state, namespace, names, clock, reserved.as_deref()), context.check_open(&state))
         };
-        match context.authorize_evaluation(names, &locks.holders) {
+        match context.authorize_evaluation(names, &locks.holders).and(open) {
             Ok(()) => {}
             Err(denied) if is_fresh => return Err(denied.into()),
-            // This node may not have applied the token's creation yet.
+            // This node may not have applied the token's creation, or the opening of the namespace.
             Err(_) => {
                 is_fresh = true;
                 continue;
@@ -279,6 +284,7 @@ pub(super) async fn read_holders(context: &CommandContext<'_>, keys: &[bytes::By
     let names = keys_to_lock_names(keys)?;
     let clock = context.server.calls.read_barrier(context.timing).await?;
     context.check_read_access()?;
+    context.check_open(&context.server.calls.node().state())?;
     Ok(context.server.calls.holder_summaries(&context.account.namespace, &names, clock))
 }
 

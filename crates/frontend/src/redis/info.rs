@@ -4,7 +4,9 @@ use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use leasehold_redis::{Reply, SENTINEL_MASTER_NAME};
+use leasehold_state_machine::OwningSide;
 
+use super::accounts::Account;
 use super::listeners::PortKind;
 use super::server::RedisServer;
 
@@ -14,11 +16,11 @@ pub(super) const REDIS_VERSION: &str = "7.4.0";
 const ALL_SECTIONS_ALIASES: [&str; 3] = ["all", "default", "everything"];
 
 /// Renders the requested sections, or all sections if `requested` is empty.
-pub(super) fn render(server: &RedisServer, port_kind: PortKind, requested: &[String]) -> String {
+pub(super) fn render(server: &RedisServer, port_kind: PortKind, account: &Account, requested: &[String]) -> String {
     let all = requested.is_empty() || requested.iter().any(|section| ALL_SECTIONS_ALIASES.contains(&section.as_str()));
     let mut text = String::new();
     let sections = match port_kind {
-        PortKind::Data => Vec::from(data_sections(server)),
+        PortKind::Data => data_sections(server).into_iter().chain(move_section(server, account)).collect(),
         PortKind::Sentinel => Vec::from(sentinel_sections(server)),
     };
     for (section, lines) in sections {
@@ -55,6 +57,17 @@ fn sentinel_sections(server: &RedisServer) -> [(&'static str, SectionFields); 2]
         ("tcp_port", server.sentinel_port.to_string()),
     ];
     [("Server", general), ("Sentinel", vec![("sentinel_masters", "1".into())])]
+}
+
+/// Only a namespace that has taken part in a move has this section. A proxy that waits for `serving:1` therefore never
+/// leads to a cluster that the locks were not moved to.
+fn move_section(server: &RedisServer, account: &Account) -> Option<(&'static str, SectionFields)> {
+    // A leader election does not count, so that it does not make the proxy close all connections.
+    let is_ready = server.calls.ping().is_ok();
+    let state = server.calls.node().state();
+    let record = state.redis_move_for(&account.namespace, account.user_hash)?;
+    let is_serving = is_ready && record.owner == OwningSide::Cluster && !record.is_closed;
+    Some(("Move", vec![("serving", u8::from(is_serving).to_string())]))
 }
 
 fn data_sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {

@@ -27,7 +27,10 @@ use tracing::{info, warn};
 use self::contact::{Contact, election_duration, monitor_lag, monitor_leader};
 pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
 use crate::accept::connections::Acceptor;
-use crate::calls::{CallHandler, HealthMonitor, HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
+use crate::calls::{
+    AppIdMonitor, CallHandler, EventConsumers, HealthMonitor, HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd,
+    WaitRegistry,
+};
 use crate::http::{console, v1};
 use crate::metrics::{self, Api};
 use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
@@ -41,9 +44,7 @@ use crate::watch::EventBus;
 #[derive(Debug)]
 pub struct Frontend {
     options: Arc<FrontendOptions>,
-    waits: Arc<WaitRegistry>,
-    hold_subscribers: Arc<HoldSubscribers>,
-    event_bus: Arc<EventBus>,
+    consumers: EventConsumers,
 }
 
 /// The bound ports that a frontend serves.
@@ -81,9 +82,7 @@ type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
 /// Forwards applied events to waits and watches, and enforces TLS on the peer port.
 #[derive(Debug)]
 struct FrontendObserver {
-    waits: Arc<WaitRegistry>,
-    hold_subscribers: Arc<HoldSubscribers>,
-    event_bus: Arc<EventBus>,
+    consumers: EventConsumers,
     security: Option<TlsPolicy>,
 }
 
@@ -109,16 +108,17 @@ impl ApplyObserver for FrontendObserver {
     fn on_applied(&self, events: Vec<Event>, state: &StateMachine) {
         self.enforce_peer_tls(state);
         crate::grant_log::log_applied(&events);
-        self.waits.on_applied(&events);
-        self.hold_subscribers.on_applied(&events);
-        self.event_bus.on_applied(events, state);
+        self.consumers.app_ids.on_applied(&events, state);
+        self.consumers.waits.on_applied(&events);
+        self.consumers.hold_subscribers.on_applied(&events);
+        self.consumers.event_bus.on_applied(events, state);
     }
 
     fn count_local_waits(&self, events: &[Event]) -> usize {
         let is_local = |event: &&Event| match event.kind {
             EventKind::Granted { request, attempt, .. } | EventKind::WaitEnded { request, attempt, .. } => {
-                self.hold_subscribers.contains(SubscriptionKey::Request(request))
-                    || self.waits.contains((request, attempt))
+                self.consumers.hold_subscribers.contains(SubscriptionKey::Request(request))
+                    || self.consumers.waits.contains((request, attempt))
             }
             _ => false,
         };
@@ -126,14 +126,16 @@ impl ApplyObserver for FrontendObserver {
     }
 
     fn has_subscribers(&self) -> bool {
-        self.event_bus.has_subscribers() || !self.hold_subscribers.is_empty() || !self.waits.is_empty()
+        self.consumers.event_bus.has_subscribers()
+            || !self.consumers.hold_subscribers.is_empty()
+            || !self.consumers.waits.is_empty()
     }
 
     fn reset(&self, state: &StateMachine) {
         self.enforce_peer_tls(state);
-        self.waits.resync(state);
-        self.hold_subscribers.notify_all(&HoldUpdate::Unknown);
-        self.event_bus.reset(state);
+        self.consumers.waits.resync(state);
+        self.consumers.hold_subscribers.notify_all(&HoldUpdate::Unknown);
+        self.consumers.event_bus.reset(state);
     }
 }
 
@@ -153,15 +155,17 @@ impl Frontend {
         }
         let (waits, hold_subscribers) = (WaitRegistry::new(options.waits_max), HoldSubscribers::new(options.waits_max));
         let event_bus = EventBus::new(&options, clock);
-        Ok(Self { options: Arc::new(options), waits, hold_subscribers, event_bus })
+        let app_ids = Arc::new(AppIdMonitor::new(&options.dapr));
+        Ok(Self {
+            options: Arc::new(options),
+            consumers: EventConsumers { waits, hold_subscribers, event_bus, app_ids },
+        })
     }
 
     /// Returns the observer to start the node with. It forwards applied events to this frontend's waits and watches.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn ApplyObserver> {
-        let (waits, hold_subscribers) = (Arc::clone(&self.waits), Arc::clone(&self.hold_subscribers));
-        let (event_bus, security) = (Arc::clone(&self.event_bus), self.options.security.clone());
-        Arc::new(FrontendObserver { waits, hold_subscribers, event_bus, security })
+        Arc::new(FrontendObserver { consumers: self.consumers.clone(), security: self.options.security.clone() })
     }
 
     /// Serves clients until `shutdown` is canceled and the Redis clients have moved to other nodes. Then responds to
@@ -177,7 +181,8 @@ impl Frontend {
     }
 
     async fn serve(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
-        let Self { options, waits, hold_subscribers, event_bus } = self;
+        let Self { options, consumers } = self;
+        let EventConsumers { waits, hold_subscribers, event_bus, .. } = consumers.clone();
         // The guards also stop everything when one of the servers fails.
         let shutdown = shutdown.child_token();
         let _shutdown_guard = shutdown.clone().drop_guard();
@@ -193,15 +198,7 @@ impl Frontend {
 
         let monitor = HealthMonitor::new();
         let health = monitor.health();
-        let calls = CallHandler::start(
-            node.clone(),
-            Arc::clone(&options),
-            health.clone(),
-            Arc::clone(&waits),
-            Arc::clone(&hold_subscribers),
-            Arc::clone(&event_bus),
-            &background,
-        );
+        let calls = CallHandler::start(node.clone(), Arc::clone(&options), health.clone(), consumers, &background);
         let health_reporter = HealthReporter::new();
         let dapr_locks = crate::dapr::DaprLocks::new(Arc::clone(&calls));
         let grpc_routes = grpc::client_port_routes(Arc::clone(&calls), &health_reporter, stop.clone())?

@@ -2612,6 +2612,46 @@ pub struct RateLimit {
     #[prost(uint32, tag = "2")]
     pub per_second: u32,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RedisMove {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub user: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub version: u32,
+    #[prost(enumeration = "OwningSide", tag = "4")]
+    pub owner: i32,
+    #[prost(bool, tag = "5")]
+    pub closed: bool,
+    #[prost(string, tag = "6")]
+    pub details: ::prost::alloc::string::String,
+    #[prost(string, tag = "7")]
+    pub closed_reason: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListRedisMovesRequest {
+    #[prost(bool, tag = "1")]
+    pub stale: bool,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListRedisMovesResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub moves: ::prost::alloc::vec::Vec<RedisMove>,
+    #[prost(uint32, tag = "2")]
+    pub level: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRedisMoveRequest {
+    #[prost(message, optional, tag = "1")]
+    pub record: ::core::option::Option<RedisMove>,
+    #[prost(uint32, tag = "2")]
+    pub previous_version: u32,
+    #[prost(uint64, tag = "3")]
+    pub token_min: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetRedisMoveResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListSettingsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2839,6 +2879,35 @@ impl Role {
             "ROLE_FOLLOWER" => Some(Self::Follower),
             "ROLE_CANDIDATE" => Some(Self::Candidate),
             "ROLE_LEARNER" => Some(Self::Learner),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum OwningSide {
+    Unspecified = 0,
+    Redis = 1,
+    Cluster = 2,
+}
+impl OwningSide {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "OWNING_SIDE_UNSPECIFIED",
+            Self::Redis => "OWNING_SIDE_REDIS",
+            Self::Cluster => "OWNING_SIDE_CLUSTER",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "OWNING_SIDE_UNSPECIFIED" => Some(Self::Unspecified),
+            "OWNING_SIDE_REDIS" => Some(Self::Redis),
+            "OWNING_SIDE_CLUSTER" => Some(Self::Cluster),
             _ => None,
         }
     }
@@ -3135,6 +3204,56 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.ClusterService", "ChangeSetting"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn list_redis_moves(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListRedisMovesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRedisMovesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/ListRedisMoves",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("leasehold.v1.ClusterService", "ListRedisMoves"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn set_redis_move(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetRedisMoveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetRedisMoveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/SetRedisMove",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.v1.ClusterService", "SetRedisMove"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_tracked(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTrackedRequest>,
@@ -3271,6 +3390,20 @@ pub mod cluster_service_server {
             request: tonic::Request<super::ChangeSettingRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ChangeSettingResponse>,
+            tonic::Status,
+        >;
+        async fn list_redis_moves(
+            &self,
+            request: tonic::Request<super::ListRedisMovesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListRedisMovesResponse>,
+            tonic::Status,
+        >;
+        async fn set_redis_move(
+            &self,
+            request: tonic::Request<super::SetRedisMoveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetRedisMoveResponse>,
             tonic::Status,
         >;
         async fn list_tracked(
@@ -3756,6 +3889,97 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ChangeSettingSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/ListRedisMoves" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListRedisMovesSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::ListRedisMovesRequest>
+                    for ListRedisMovesSvc<T> {
+                        type Response = super::ListRedisMovesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListRedisMovesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::list_redis_moves(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListRedisMovesSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/SetRedisMove" => {
+                    #[allow(non_camel_case_types)]
+                    struct SetRedisMoveSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::SetRedisMoveRequest>
+                    for SetRedisMoveSvc<T> {
+                        type Response = super::SetRedisMoveResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetRedisMoveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::set_redis_move(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = SetRedisMoveSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

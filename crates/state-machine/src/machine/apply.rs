@@ -107,6 +107,7 @@ impl StateMachine {
             Operation::DeleteLatch(latch) => self.delete_latch(latch),
             Operation::ChangeSetting(change) => self.change_setting(change),
             Operation::SetWallClock { unix_ms } => Ok(self.set_wall_clock(*unix_ms)),
+            Operation::SetRedisMove(change) => self.set_redis_move(change),
         });
         self.grant_freed_locks();
         outcome.unwrap_or_else(Outcome::Rejected)
@@ -125,12 +126,13 @@ impl StateMachine {
         {
             return Err(Rejection::DeadlineExceeded { not_after, now });
         }
-        let (required, current) = (command.operation.required_level(), self.level());
+        let (required, current) = (command.required_level(), self.level());
         // There is no format level before the bootstrap.
         if required > current && is_bootstrapped {
             return Err(Rejection::FormatLevel { required, current });
         }
-        self.authorize(command)
+        self.authorize(command)?;
+        if self.redis_moves().is_empty() { Ok(()) } else { self.check_redis_sender(command) }
     }
 
     /// Sets the wall clock if that is the entry's last command, so that it also dates the entry's expiries and grants.

@@ -123,6 +123,7 @@ impl StateMachine {
                 ChangeSetting::Set(Setting::Tracked(pattern)) | ChangeSetting::Remove(Setting::Tracked(pattern)),
             ) if self.level() >= LEVEL_PATTERN_STATES => self.check_role(identity, Role::Admin, &pattern.namespace),
             Operation::ChangeSetting(_) => self.check_role(identity, Role::Admin, "*"),
+            Operation::SetRedisMove(change) => self.check_role(identity, Role::Admin, &change.record.namespace),
             Operation::CancelAcquire(cancel) => self.check_cancel(identity, cancel.request),
             Operation::Hold(hold) => self.check_role(identity, Role::Use, &hold.acquire.namespace),
             Operation::EndHold(end) => self.check_cancel(identity, end.request),

@@ -41,6 +41,7 @@ impl StateMachine {
                 let _skipped = self.add_setting(setting, false);
             }
             self.restore_pattern_states(&command.pattern_states);
+            self.restore_redis_moves(&command.redis_moves);
         }
         Outcome::Bootstrapped
     }

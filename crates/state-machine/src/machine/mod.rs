@@ -35,6 +35,7 @@ mod pattern_states;
 mod persist;
 mod principal_grants;
 mod raise_counters;
+mod redis_moves;
 mod rejections;
 mod release;
 mod renew;

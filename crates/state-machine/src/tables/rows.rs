@@ -18,9 +18,9 @@ use crate::codec::tail::tail;
 use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
 use crate::{
-    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_PATTERN_STATES, LEVEL_RENEWAL_COUNTS,
-    LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LogTime, LossReason, Mode, Rejection, ReplacedCluster, RequestId,
-    Setting,
+    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_PATTERN_STATES, LEVEL_REDIS_MOVES,
+    LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LogTime, LossReason, Mode, RedisMove,
+    Rejection, ReplacedCluster, RequestId, Setting,
 };
 
 /// Placeholder for the session ID in the `Actor` key of a hold (`LeaseRequest::Hold`). Each hold has its own lease, so
@@ -51,12 +51,16 @@ pub(crate) struct Header {
     /// The tracked patterns that an admin of their namespace set (M127), by namespace.
     #[serde(skip)]
     pub(crate) delegated_patterns: BTreeMap<String, BTreeSet<String>>,
+    /// Sorted by namespace and user.
+    #[serde(skip)]
+    pub(crate) redis_moves: Vec<RedisMove>,
 }
 
 tail!(Header {
     1 => settings since LEVEL_SETTINGS,
     2 => wall_clock_offset_ms since LEVEL_SETTINGS,
     3 => delegated_patterns since LEVEL_PATTERN_STATES,
+    4 => redis_moves since LEVEL_REDIS_MOVES,
 });
 
 impl Default for Header {
@@ -76,6 +80,7 @@ impl Default for Header {
             settings: Vec::new(),
             wall_clock_offset_ms: 0,
             delegated_patterns: BTreeMap::new(),
+            redis_moves: Vec::new(),
         }
     }
 }

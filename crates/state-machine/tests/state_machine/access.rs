@@ -356,6 +356,7 @@ fn restored_cluster_keeps_principals() {
         token_required: true,
         settings: Vec::new(),
         pattern_states: Vec::new(),
+        redis_moves: Vec::new(),
     };
     let mut log = TestLog::empty(Bounds::default());
     assert_eq!(log.apply(7, Operation::Restore(restore)), Outcome::Bootstrapped);

@@ -31,6 +31,7 @@ pub(crate) fn restore_operation() -> Operation {
         token_required: false,
         settings: Vec::new(),
         pattern_states: Vec::new(),
+        redis_moves: Vec::new(),
     })
 }
 

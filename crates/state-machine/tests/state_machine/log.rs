@@ -158,7 +158,7 @@ impl TestLog {
 }
 
 pub fn new_command(operation: Operation, not_after: Option<u64>) -> Command {
-    Command { principal: None, not_after: not_after.map(LogTime), operation }
+    Command { not_after: not_after.map(LogTime), ..Command::new(operation) }
 }
 
 pub fn req_id(client: u64, counter: u64) -> RequestId {

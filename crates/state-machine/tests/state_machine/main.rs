@@ -23,6 +23,7 @@ mod longest_lease;
 mod min_hold;
 mod namespaces;
 mod queue_order;
+mod redis_moves;
 mod released_levels;
 mod releases;
 mod renewals;

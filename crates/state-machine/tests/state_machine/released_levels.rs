@@ -5,9 +5,10 @@ use leasehold_state_machine::*;
 
 use crate::log::*;
 
-/// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5. If the generator changes, compute them again
-/// with that release.
-const RELEASED_CHECKSUMS: [u32; 5] = [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578];
+/// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, and 0.3.0 (a850115) at level 6. If the
+/// generator changes, compute them again with those releases.
+const RELEASED_CHECKSUMS: [u32; 6] =
+    [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578, 225_044_229];
 const LOG_COUNT: u64 = 100;
 const ENTRIES_PER_LOG: u64 = 200;
 const NAMES: [&str; 3] = ["a", "ab", "c"];
@@ -118,5 +119,5 @@ fn checksum_at(level: u32) -> u32 {
 
 #[test]
 fn released_levels_apply_entries_as_released() {
-    assert_eq!([1, 2, 3, 4, 5].map(checksum_at), RELEASED_CHECKSUMS, "a change to `apply` needs a new format level");
+    assert_eq!([1, 2, 3, 4, 5, 6].map(checksum_at), RELEASED_CHECKSUMS, "a change to `apply` needs a new format level");
 }

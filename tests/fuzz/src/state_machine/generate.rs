@@ -7,8 +7,9 @@ use leasehold_state_machine::{
     AbandonAcquire, Acquire, Batch, BootstrapCluster, CancelAcquire, ChangeAccess, ChangeLimits, ChangeSetting,
     CloseLease, ClusterId, Command, DeleteLatch, FencingToken, ForceRelease, GrantChange, GrantOutcome, HeldLock,
     LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, Limits, LockRequest, LogTime, Mode,
-    OpenSession, Operation, Principal, RaiseCounters, Release, Renew, RenewLease, RequestId, Role, SetLatch, SetLevel,
-    SetLimits, SetValue, Setting, ShortenGracePeriod, TokenHash, TrackedPattern, UpdateGrant, Wait,
+    OpenSession, Operation, OwningSide, Principal, RaiseCounters, RedisMove, RedisSender, Release, Renew, RenewLease,
+    RequestId, Role, SetLatch, SetLevel, SetLimits, SetRedisMove, SetValue, Setting, ShortenGracePeriod, TokenHash,
+    TrackedPattern, UpdateGrant, Wait,
 };
 
 use crate::choices::Choices;
@@ -59,7 +60,7 @@ fn new_batch(time: LogTime, commands: Vec<Command>) -> Batch {
 }
 
 fn new_command(not_after: Option<LogTime>, operation: Operation) -> Command {
-    Command { principal: None, not_after, operation }
+    Command { not_after, ..Command::new(operation) }
 }
 
 /// Generates the next batch. Its timestamp comes from the leader of `term` or, occasionally, from another node.
@@ -101,6 +102,7 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
                 Operation::SetLimits(SetLimits { namespace, limits: gen_limits(choices) })
             }
         }
+        29 if choices.one_in(4) => gen_redis_move(choices),
         29 if choices.one_in(2) => gen_setting_change(choices),
         29 => Operation::SetLevel(SetLevel { level: u32::from(choices.byte_below(5)) }),
         30 if choices.one_in(2) => {
@@ -121,7 +123,9 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
         }
     };
     let not_after = choices.one_in(8).then(|| LogTime(choices.next_u64(now.0..=now.0.saturating_add(1_000))));
-    Command { principal: principal_for(history, &operation), ..new_command(not_after, operation) }
+    let user_hash = choices.one_in(8).then(|| RedisSender::hash_user(&pick_string(choices)));
+    let redis_sender = user_hash.map(|user_hash| RedisSender { user_hash, copy_version: choices.next_u32(0..=2) });
+    Command { principal: principal_for(history, &operation), redis_sender, ..new_command(not_after, operation) }
 }
 
 fn token_hash(number: u8) -> TokenHash {
@@ -367,6 +371,13 @@ fn gen_update_grant(choices: &mut Choices<'_>, history: &CommandHistory) -> Oper
         ttl_ms: choices.next_u64(0..=3_000),
     });
     Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version, change, latch }))
+}
+
+fn gen_redis_move(choices: &mut Choices<'_>) -> Operation {
+    let (namespace, user, details) = (pick_namespace(choices), pick_string(choices), pick_string(choices));
+    let (version, is_closed) = (choices.next_u32(0..=2), choices.one_in(2));
+    let record = RedisMove { namespace, user, version, owner: OwningSide::Redis, is_closed, details };
+    Operation::SetRedisMove(Box::new(SetRedisMove { record, previous_version: choices.next_u32(0..=2) }))
 }
 
 fn gen_setting_change(choices: &mut Choices<'_>) -> Operation {

@@ -137,6 +137,7 @@ fn rejection_label(rejection: &Rejection) -> String {
         Rejection::NotHeld { reason, .. } => format!("Refused NotHeld {reason:?}"),
         Rejection::FormatLevel { .. } => "Refused Level".into(),
         Rejection::Denied(denied) => crate::access::denial_label(denied),
+        Rejection::ClosedToRedis { owner, .. } => format!("closed to Redis, owner {owner:?}"),
         Rejection::GracePeriod { left_ms } => format!("Refused Quiet over={}", *left_ms == 0),
     }
 }
@@ -186,6 +187,10 @@ pub const EXPECTED_LABELS: &[&str] = &[
     "Denied NotOwner",
     "Denied MissingRole admin",
     "Denied MissingRole use",
+    "closed to Redis, owner Redis",
+    "closed to Redis, owner Unknown",
+    "Invalid copy_version",
+    "Invalid previous_version",
     "Denied SecretRequired",
     "Denied UnknownToken",
     "Denied TokenRequired",

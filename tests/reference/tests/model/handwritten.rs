@@ -43,7 +43,7 @@ impl Harness {
         self.index += 1;
         let leader = LeaderStamp { term: 1, node: 1 };
         let id = EntryId { leader, index: self.index };
-        let commands = vec![Command { principal: None, not_after: None, operation }];
+        let commands = vec![Command::new(operation)];
         let batch = Batch { time: LogTime(at), stamped_by: leader, commands };
         let effects = self.machine.apply(id, &batch);
         let expected = self.model.apply(id, &batch, &effects.outcomes);

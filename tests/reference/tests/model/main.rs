@@ -8,6 +8,7 @@ mod handwritten;
 mod invariants;
 mod occupancy;
 mod random_logs;
+mod redis_moves;
 mod resolve;
 mod run;
 mod steps;

@@ -401,6 +401,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
         }
         Step::ChangeAccess(change) => Operation::ChangeAccess(change.clone()),
         Step::UpdateGrant(update) => update.resolve(model),
+        Step::SetRedisMove(change) => change.resolve(model),
         Step::DeleteLatch(delete) => Operation::DeleteLatch(delete.clone()),
         Step::ChangeSetting(change) => Operation::ChangeSetting(change.clone()),
         Step::SetWallClock(unix_ms) => Operation::SetWallClock { unix_ms: *unix_ms },

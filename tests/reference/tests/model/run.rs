@@ -41,6 +41,7 @@ fn restore_command(
     // At level 4, the settings raise the level.
     let settings = if bootstrap.level >= 4 { updates::backup_settings() } else { Vec::new() };
     let pattern_states = if bootstrap.level >= 6 { tracking::backup_pattern_states() } else { Vec::new() };
+    let redis_moves = if bootstrap.level >= 7 { crate::redis_moves::backup_records() } else { Vec::new() };
     RestoreCluster {
         bootstrap,
         limit_overrides,
@@ -50,6 +51,7 @@ fn restore_command(
         token_required,
         settings,
         pattern_states,
+        redis_moves,
     }
 }
 
@@ -151,7 +153,7 @@ impl ComparisonRun {
         if log.high_contention {
             first.extend((0..SESSION_COUNT).map(open_session_operation));
         }
-        let command = |operation| Command { principal: None, not_after: None, operation };
+        let command = Command::new;
         let commands = first.into_iter().map(command).collect();
         self.apply_and_compare(Batch { time: LogTime(0), stamped_by: leader, commands })?;
         for entry in &log.entries {
@@ -190,10 +192,17 @@ impl ComparisonRun {
     }
 
     fn build_command(&mut self, sender: &Sender, step: &Step, not_after: Option<LogTime>) -> Command {
+        if let Step::FromRedis(redis_sender, step) = step {
+            return Command { redis_sender: Some(*redis_sender), ..self.build_command(sender, step, not_after) };
+        }
         let operation = self.resolver.resolve(step, &self.model);
         // Commands that a node sends on its own have no principal.
         let sender = if matches!(step, Step::AbortCall { .. }) { &Sender::Anonymous } else { sender };
-        Command { principal: access::resolve_principal(sender, &operation, &self.model), not_after, operation }
+        Command {
+            principal: access::resolve_principal(sender, &operation, &self.model),
+            not_after,
+            ..Command::new(operation)
+        }
     }
 
     fn apply_and_compare(&mut self, batch: Batch) -> CheckResult {
@@ -285,6 +294,7 @@ impl ComparisonRun {
             ensure_equal("sessions", &machine.list_sessions(namespace, None, 99), &sessions)?;
         }
         updates::compare_latches_and_settings(machine, model)?;
+        ensure_equal("moves", &machine.redis_moves(), &model.redis_moves().as_slice())?;
         tracking::compare_tracking(machine, model)?;
         self.compare_lookups_by_id()
     }

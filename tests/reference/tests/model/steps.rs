@@ -1,9 +1,10 @@
 //! Specifications of random logs. Steps contain selectors that are resolved while the log runs, so that a log stays
 //! meaningful when shrinking removes parts of it.
 
-use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, Limits};
+use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, Limits, RedisSender};
 use proptest::sample::Index;
 
+use crate::redis_moves::MoveSpec;
 use crate::updates::UpdateSpec;
 
 pub const LOCK_NAMES: [&str; 4] = ["a", "b", "c", "dd"];
@@ -194,6 +195,8 @@ pub enum Step {
     DeleteLatch(DeleteLatch),
     ChangeSetting(ChangeSetting),
     SetWallClock(u64),
+    SetRedisMove(MoveSpec),
+    FromRedis(RedisSender, Box<Self>),
     Bootstrap,
     /// Moves the end of the grace period by `delta_ms`. Attempts to extend it have no effect.
     ShortenGracePeriod {

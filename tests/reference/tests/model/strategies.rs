@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use crate::access::{anonymous_steps, authenticated_steps};
+use crate::redis_moves::{move_step, sometimes_from_redis};
 use crate::steps::{
     ACTORS, AcquireSpec, CLIENT_COUNT, EntrySpec, ExactDeadline, LOCK_NAMES, LeaseRequestSpec, LeaseSelector, LogSpec,
     ModeSpec, NAMESPACES, PostCheck, RenewalSpec, SESSION_COUNT, Sender, Step, TimeSpec, TimestampSource,
@@ -39,7 +40,7 @@ fn log_strategy_with(
     grace_period_ms: impl Strategy<Value = Option<u64>>,
     step: impl Strategy<Value = (Sender, Step)>,
 ) -> impl Strategy<Value = LogSpec> {
-    let level = prop_oneof![16 => Just(6u32), 5 => Just(5), 3 => Just(4), 4 => Just(3), 4 => Just(2), 2 => Just(1)];
+    let level = prop_oneof![12 => Just(7u32), 6 => Just(6), 5 => Just(5), 3 => Just(4), 4 => Just(3), 4 => Just(2), 2 => Just(1)];
     (
         tight_bounds,
         time_divisor,
@@ -122,6 +123,10 @@ fn entry_strategy(step: impl Strategy<Value = (Sender, Step)>) -> impl Strategy<
 }
 
 fn step_strategy() -> impl Strategy<Value = Step> {
+    sometimes_from_redis(unmarked_step_strategy().boxed())
+}
+
+fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
     let mutation = || prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
     let convert = (
         client_strategy(),
@@ -214,6 +219,7 @@ fn step_strategy() -> impl Strategy<Value = Step> {
         3 => set_value,
         4 => update_step().boxed(),
         3 => tracking_step().boxed(),
+        2 => move_step().boxed(),
         3 => (token_strategy(), mutation()).prop_map(|(token, mutation)| Step::ForceRelease { token, mutation }),
         1 => (prop::option::of(0..NAMESPACES.len()), limits_strategy(), mutation())
             .prop_map(|(namespace, limits, mutation)| Step::SetLimits { namespace, limits, mutation }),

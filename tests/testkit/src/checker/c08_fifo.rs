@@ -223,7 +223,7 @@ mod tests {
     fn queue_position_is_unknown_if_first_attempt_was_purged() {
         let later = |index, now, counter, attempt, deadline| {
             let operation = acquire_op("a", counter, attempt, Some(5_000));
-            let commands = vec![Command { principal: None, not_after: None, operation }];
+            let commands = vec![Command::new(operation)];
             DumpEntry { commands, outcomes: vec![queued_outcome(0, deadline)], ..normal_entry(index, now) }
         };
         let fixture_with = |log: [DumpEntry; 3]| {

@@ -180,7 +180,7 @@ impl Fixture {
     /// Like `log_entry`, but with the principal that submitted the command.
     pub(super) fn log_entry_as(self, by: Option<Principal>, now: u64, operation: Operation, outcome: Outcome) -> Self {
         let index = self.entries.len() as u64 + 1;
-        let commands = vec![Command { principal: by.map(|by| by.to_text()), not_after: None, operation }];
+        let commands = vec![Command { principal: by.map(|by| by.to_text()), ..Command::new(operation) }];
         self.log_raw_entry(DumpEntry { commands, outcomes: vec![outcome], ..normal_entry(index, now) })
     }
 

@@ -195,6 +195,7 @@ impl SimEnv<'_> {
         owners.add_hosts(&mut self.sim, format_level, &mut random, &self.stop);
         let watches = Watches::new(self.monitor.clone());
         watches.add_host(&mut self.sim, random.random(), self.stop.clone());
+        owners.add_closer(&mut self.sim, format_level, &mut random, &self.stop);
         self.api_hosts.extend(by_owner::HOSTS.into_iter().chain([watches::HOST_NAME]));
         self.owners_and_watches = Some((owners, watches));
     }

@@ -58,6 +58,20 @@ impl ClusterService for FakeClusterService {
         Err(Status::unimplemented("not used by any test"))
     }
 
+    async fn list_redis_moves(
+        &self,
+        _: Request<v1::ListRedisMovesRequest>,
+    ) -> Result<Response<v1::ListRedisMovesResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
+    async fn set_redis_move(
+        &self,
+        _: Request<v1::SetRedisMoveRequest>,
+    ) -> Result<Response<v1::SetRedisMoveResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
     async fn list_tracked(
         &self,
         _: Request<v1::ListTrackedRequest>,

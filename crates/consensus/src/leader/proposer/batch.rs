@@ -159,7 +159,7 @@ mod tests {
         let close = |deadline_ms: u64| {
             let operation = Operation::CloseLease(CloseLease { lease: LeaseId(1) });
             let not_after = Some(LogTime(deadline_ms + LOG_TIME_STEP_MS_MAX));
-            codec::encode_command(&Command { principal: None, not_after, operation })
+            codec::encode_command(&Command { not_after, ..Command::new(operation) })
         };
         let (mut queue, mut receivers) =
             pending_proposals([5_000, 5_000, 5_000, 5_000, 5_000, 5_000, 60_000, 5_000].map(close));

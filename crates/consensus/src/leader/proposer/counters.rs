@@ -65,7 +65,7 @@ impl CounterRaiser {
             return None;
         }
         let operation = Operation::RaiseCounters(RaiseCounters { minimum });
-        Some(codec::encode_command(&Command { principal: None, not_after: None, operation }))
+        Some(codec::encode_command(&Command::new(operation)))
     }
 }
 

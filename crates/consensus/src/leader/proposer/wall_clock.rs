@@ -41,6 +41,6 @@ impl WallClockSetter {
         }
         self.next_check_at = monotonic;
         let operation = Operation::SetWallClock { unix_ms };
-        Some(codec::encode_command(&Command { principal: None, not_after: None, operation }))
+        Some(codec::encode_command(&Command::new(operation)))
     }
 }

@@ -29,7 +29,7 @@ impl CallHandler {
         let (is_release, next_version) = (update.change == GrantChange::Release, update.version.saturating_add(1));
         let latch = update.latch.clone().map(|latch| (update.namespace.clone(), latch));
         let operation = Operation::UpdateGrant(Box::new(update));
-        match self.node.submit_as(client.principal, operation, time.deadline()).await? {
+        match self.node.submit_as(client.sender(), operation, time.deadline()).await? {
             SubmitOutcome::Certain(Outcome::GrantUpdated(Set { .. })) => Ok(CasOutcome::Applied),
             SubmitOutcome::Certain(Outcome::GrantUpdated(_)) => Ok(CasOutcome::Conflict),
             SubmitOutcome::Certain(other) => Err(CallError::from_outcome(other, "UpdateGrant")),
@@ -65,7 +65,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<()> {
         self.check_health()?;
-        match Submit::submit(&self.node, client.principal, Operation::DeleteLatch(latch), time.deadline()).await? {
+        match Submit::submit(&self.node, client.sender(), Operation::DeleteLatch(latch), time.deadline()).await? {
             Outcome::Done => Ok(()),
             other => Err(CallError::from_outcome(other, "DeleteLatch")),
         }
@@ -87,7 +87,7 @@ impl CallHandler {
         let renewal =
             |held: &&ExclusiveHolder| RenewLease { lease: held.lease, ttl_ms: Some(ttl_ms), exact_for_token: None };
         let renew = Operation::Renew(Renew { leases: holders.iter().map(renewal).collect(), all_or_nothing: false });
-        let renewed = Submit::submit(&self.node, client.principal, renew, time.deadline()).await?;
+        let renewed = Submit::submit(&self.node, client.sender(), renew, time.deadline()).await?;
         let mut outcome = CasOutcome::Applied;
         for (result, holder) in renewal_results(renewed, holders.len())?.into_iter().zip(holders) {
             match result {

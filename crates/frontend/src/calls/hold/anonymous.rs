@@ -43,7 +43,7 @@ impl CallHandler {
         if let Some(GrantOutcome { lease, .. }) = self.matching_anonymous_grant(hold) {
             let leases = vec![RenewLease { lease, ttl_ms: Some(hold.ttl_ms), exact_for_token: None }];
             let renew = Operation::Renew(Renew { leases, all_or_nothing: false });
-            match Submit::submit(&self.node, client.principal, renew, time.deadline()).await {
+            match Submit::submit(&self.node, client.sender(), renew, time.deadline()).await {
                 Ok(Outcome::Renewed(mut renewed)) => renewal = renewed.pop(),
                 // The lease has just ended.
                 Err(SubmitError::Denied(_)) => {}

@@ -32,7 +32,7 @@ impl HttpClient {
         let token = token.filter(|_| !has_console_password || state.is_token_required());
         let principal = token.and_then(|token| principal_for_token(token, &state));
         Self {
-            identity: ClientContext { api: Api::Http, address: Some(peer.address), principal },
+            identity: ClientContext::new(Api::Http, Some(peer.address), principal),
             has_console_password,
             streaming_flag: peer.streaming,
         }

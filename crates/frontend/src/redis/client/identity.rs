@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use leasehold_redis::{ClientCommand, Hello, Protocol, Reply};
+use bytes::Bytes;
+use leasehold_redis::{COPY_CLIENT_NAME, ClientCommand, Hello, Protocol, Reply};
 
 use super::super::accounts::{Account, find_account_by_token};
 use super::super::info;
@@ -22,7 +23,7 @@ impl RedisClient {
         }
         self.protocol = hello.protocol.unwrap_or(self.protocol);
         if let Some(name) = &hello.name {
-            self.name = name.clone();
+            self.set_name(name);
         }
         let protocol = match self.protocol {
             Protocol::Resp2 => 2,
@@ -72,7 +73,7 @@ impl RedisClient {
                 Reply::ok()
             }
             ClientCommand::SetName(name) => {
-                self.name = name.clone();
+                self.set_name(name);
                 Reply::ok()
             }
             ClientCommand::GetName if self.name.is_empty() => Reply::Nil,
@@ -87,6 +88,12 @@ impl RedisClient {
                 ))
             }
         }
+    }
+
+    fn set_name(&mut self, name: &Bytes) {
+        let version = name.strip_prefix(COPY_CLIENT_NAME.as_bytes()).and_then(|rest| rest.strip_prefix(b":"));
+        self.copy_version = version.and_then(|digits| str::from_utf8(digits).ok()?.parse().ok()).unwrap_or_default();
+        self.name = name.clone();
     }
 
     fn id_as_i64(&self) -> i64 {

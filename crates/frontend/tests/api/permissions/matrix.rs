@@ -12,7 +12,7 @@ use serde_json::Value;
 use tonic::transport::Endpoint;
 
 use super::client::Client;
-use super::probes::{Api, Probe, STORE_NAME, map_database_request, next_probe_id};
+use super::probes::{Api, Probe, STORE_NAME, map_database_request, next_probe_id, redis_move_request};
 use crate::server::{Server, with_timeout};
 
 const PERMISSIONS_DOC: &str = include_str!("../../../../../docs/reference/permissions.md");
@@ -113,9 +113,10 @@ async fn permissions_match_table_and_denied_calls_write_no_log_entry() {
         // Over HTTP and Redis, this client sends the secret as its token.
         (6, Client { server: &server, channel, token: secrets[0].line() }),
     ];
-    // The `ListSettings` probe needs a setting to find.
+    // The probes of `ListSettings` and `ListRedisMoves` need something to find.
     let [.., (_, operator)] = &clients;
     operator.call_grpc::<_, ()>("ClusterService/ChangeSetting", map_database_request()).await.unwrap();
+    operator.call_grpc::<_, ()>("ClusterService/SetRedisMove", redis_move_request()).await.unwrap();
     server.change_access(ChangeAccess::Revoke { name: "revoked".into() }).await;
     server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     let required_at = *server.node.watch_applied().borrow();

@@ -40,6 +40,12 @@ impl Api {
     }
 }
 
+/// Can be repeated, and closes nothing.
+pub(super) fn redis_move_request() -> v1::SetRedisMoveRequest {
+    let record = v1::RedisMove { version: 1, owner: v1::OwningSide::Cluster.into(), ..Default::default() };
+    v1::SetRedisMoveRequest { record: Some(record), ..Default::default() }
+}
+
 /// One call by one client, on its own lock and session in the `default` namespace.
 pub(super) struct Probe<'a> {
     pub(super) client: &'a Client<'a>,
@@ -241,6 +247,8 @@ impl Probe<'_> {
                 let request = if self.is_cluster_wide { map_database_request() } else { untrack_request() };
                 client.call_grpc::<_, ()>(&method, request).await.is_some()
             }
+            "ListRedisMoves" => !client.call_grpc::<_, v1::ListRedisMovesResponse>(&method, ()).await?.moves.is_empty(),
+            "SetRedisMove" => client.call_grpc::<_, ()>(&method, redis_move_request()).await.is_some(),
             "ListTracked" => {
                 client.call_grpc::<_, ()>(&method, v1::ListTrackedRequest { namespace, runs: 1 }).await.is_some()
             }

@@ -34,7 +34,7 @@ impl TestLog {
     fn apply(&mut self, step_ms: u64, operation: Operation) {
         let stamped_by = entry_id(0, 1).leader;
         let time = LogTime(self.state.now().0 + step_ms);
-        let commands = vec![Command { principal: None, not_after: None, operation }];
+        let commands = vec![Command::new(operation)];
         self.state.apply(entry_id(self.next_index, 1), &Batch { time, stamped_by, commands });
         self.next_index += 1;
     }

@@ -7,6 +7,7 @@ mod call;
 mod checker;
 #[cfg(test)]
 mod checker_tests;
+mod closer;
 mod dapr;
 mod redis;
 mod worker;
@@ -16,13 +17,14 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use leasehold_client::CancellationToken;
-use leasehold_state_machine::LEVEL_GRANT_UPDATES;
+use leasehold_state_machine::{LEVEL_GRANT_UPDATES, LEVEL_REDIS_MOVES};
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use turmoil::Sim;
 
 use self::call::{ClientKind, OwnerCall};
+use self::closer::Closer;
 pub(super) use self::dapr::{LOCK_PREFIX, dapr_store};
 use self::worker::OwnerWorker;
 use super::monitor::Monitor;
@@ -38,11 +40,12 @@ pub(super) struct OwnerClients {
     /// Number of locks that the native clients contend for.
     native_lock_count: u32,
     calls: Arc<Mutex<Vec<OwnerCall>>>,
+    closer: Closer,
 }
 
 impl OwnerClients {
     pub(super) fn new(monitor: Monitor, native_lock_count: u32) -> Self {
-        Self { monitor, native_lock_count, calls: Arc::default() }
+        Self { monitor, native_lock_count, calls: Arc::default(), closer: Closer::default() }
     }
 
     /// Adds the client hosts, which run until `stop`. If they are restarted after that, they use only their own locks.
@@ -59,6 +62,21 @@ impl OwnerClients {
             sim.host(host, move || {
                 clients.clone().run(host, [ClientKind::RedisString, hash, dapr], seed, stop.clone())
             });
+        }
+    }
+
+    /// In half of the runs, adds a host that closes and opens the namespace until `stop`.
+    pub(super) fn add_closer(
+        &self,
+        sim: &mut Sim<'_>,
+        format_level: u32,
+        random: &mut StdRng,
+        stop: &CancellationToken,
+    ) {
+        if format_level >= LEVEL_REDIS_MOVES && random.random() {
+            let (seed, closer, monitor, stop) =
+                (random.random(), self.closer.clone(), self.monitor.clone(), stop.clone());
+            sim.host(closer::HOST_NAME, move || closer.clone().run(monitor.clone(), seed, stop.clone()));
         }
     }
 
@@ -88,6 +106,9 @@ impl OwnerClients {
                 self.monitor.record_cases(&format!("{}/on-lagging-node", call.kind.name()), 1);
             }
         }
+        let redis_calls =
+            calls.iter().filter(|call| matches!(call.kind, ClientKind::RedisString | ClientKind::RedisHash));
+        self.closer.check(timeline, &redis_calls.map(|call| &*call.request.owner).collect(), &self.monitor);
         let (violations, grants) = checker::check(&calls, timeline, &|index| self.monitor.first_applied_at(index));
         violations.into_iter().for_each(|violation| self.monitor.record_violation(violation));
         grants
