@@ -27,6 +27,7 @@ jobs:
           - sim-cases
           - libraries
           - runbooks
+          - moves
           - zoo
           - fence
           - released

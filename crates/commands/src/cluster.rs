@@ -1,6 +1,7 @@
 //! The `leasehold cluster` subcommands.
 
 pub(crate) mod can_stop;
+mod closed_namespaces;
 mod encryption;
 mod format_level;
 pub(crate) mod health;
@@ -17,6 +18,7 @@ use leasehold_client::{NodeStatus, StatusResponse, cluster_status, cluster_statu
 use leasehold_json::{StatusJson, non_empty, role_name};
 use serde::Serialize;
 
+use self::closed_namespaces::ClosedNamespace;
 use self::encryption::{encryption_summary, secrets_summary};
 use self::placement::{leader_priorities_summary, round_trips_summary};
 use super::{diagnose, print_result};
@@ -40,6 +42,14 @@ pub struct RaiseLevelArgs {
     output: OutputArgs,
 }
 
+#[derive(Debug, Serialize)]
+struct ExtendedStatusJson<'a> {
+    #[serde(flatten)]
+    status: StatusJson<'a>,
+    /// `None` if they could not be read.
+    closed_namespaces: Option<&'a [ClosedNamespace]>,
+}
+
 pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
     let status = diagnose(&options, cluster_status_with_redis_rejections(&options).await).await?;
@@ -52,7 +62,9 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     if let Some(builds) = build_mismatch_text(&status.nodes) {
         output::print_notice(&format!("leasehold: the nodes run different builds: {builds}"));
     }
-    print_result(args.output.output, &StatusJson::from(&status), || {
+    let closed = ClosedNamespace::list(&options, &status).await;
+    let json = ExtendedStatusJson { status: StatusJson::from(&status), closed_namespaces: closed.as_deref() };
+    print_result(args.output.output, &json, || {
         let header = ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "STATE", "VERSION", "PEER ADDRESS"];
         output::print_table(header, status.nodes.iter().map(node_row));
         output::print_notice(&format!("leasehold: format level {}", status.level));
@@ -62,10 +74,18 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
         let tolerance = status.failures_tolerated.map(|failures| failure_tolerance_text(failures, &status.nodes));
         let advice = non_empty(&status.advice).map(str::to_owned);
         let rejections = status.redis_rejections.iter().flat_map(redis_rejections::summary);
+        let closed = closed.iter().flatten().map(ClosedNamespace::describe);
         // Without a majority, the advice to remove a node cannot be followed.
         let nodes = status.nodes.iter().filter(|node| node.up || status.failures_tolerated.is_some());
         let problems = nodes.map(|node| reported_problem(node).map(str::to_owned));
-        for line in lines.into_iter().chain(problems).chain([upgrade, tolerance, advice]).flatten().chain(rejections) {
+        for line in lines
+            .into_iter()
+            .chain(problems)
+            .chain([upgrade, tolerance, advice])
+            .flatten()
+            .chain(closed)
+            .chain(rejections)
+        {
             output::print_notice(&format!("leasehold: {line}"));
         }
     })?;

@@ -4,7 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
 use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
-use leasehold_redis_copy::{self as copy, CopyArgs, Direction};
+use leasehold_redis_copy::{self as copy, CopyArgs, MoveArgs, MoveCommand, OpenArgs, Side};
 use serde::Serialize;
 
 use super::{SettingArgs, diagnose, print_result};
@@ -36,9 +36,15 @@ pub enum RedisCommand {
         #[command(flatten)]
         common: SettingArgs,
     },
-    /// Copy live locks from a Redis to the cluster, after its lock clients were disconnected (see docs/migrate.md)
+    /// Check a move, and close its target, so that a proxy can be given both sides (see docs/migrate.md)
+    Prepare(Box<MoveArgs>),
+    /// Close the source, copy its live locks, and open the target; completes or reverses an interrupted move
+    Move(Box<MoveArgs>),
+    /// Open a closed namespace to Redis clients, without checking or closing any Redis
+    Open(OpenArgs),
+    /// Only copy live locks from a Redis to the cluster, after you have disconnected its lock clients
     Import(Box<CopyArgs>),
-    /// Copy live locks from the cluster to a Redis, after their clients were disconnected (see docs/migrate.md)
+    /// Only copy live locks from the cluster to a Redis, after you have disconnected their clients
     Export(Box<CopyArgs>),
 }
 
@@ -65,8 +71,11 @@ pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
         |database, namespace| Setting { kind: Some(SettingKind::RedisDatabase(RedisDatabase { database, namespace })) };
     let (change, header, args) = match command {
         RedisCommand::Databases(args) => return list(args).await,
-        RedisCommand::Import(args) => return copy::run(Direction::Import, &args).await,
-        RedisCommand::Export(args) => return copy::run(Direction::Export, &args).await,
+        RedisCommand::Prepare(args) => return copy::run(MoveCommand::Prepare(&args)).await,
+        RedisCommand::Move(args) => return copy::run(MoveCommand::Move(&args)).await,
+        RedisCommand::Open(args) => return copy::run(MoveCommand::Open(&args)).await,
+        RedisCommand::Import(args) => return copy::run(MoveCommand::Copy(Side::Cluster, &args)).await,
+        RedisCommand::Export(args) => return copy::run(MoveCommand::Copy(Side::Redis, &args)).await,
         RedisCommand::Map { database, namespace, common } => {
             (SettingChange::Set(setting(database, namespace)), HEADER, common)
         }

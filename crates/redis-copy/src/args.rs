@@ -1,19 +1,49 @@
-//! The flags of `leasehold redis import` and `export`.
+//! The flags of the commands that move locks.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use clap::builder::NonEmptyStringValueParser;
 use leasehold_cli::args::{ClientArgs, OutputArgs};
 use leasehold_cli::exit::Failure;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::settings::{self, Secret, display_path};
-use leasehold_platform::tls::{CertificateFiles, ClientTls};
+use leasehold_platform::tls::{ClientTls, ForeignTls, Verification};
 
+use super::selection::Selection;
 use super::server::Server;
-use super::snapshot::Selection;
 use super::url::RedisUrl;
+use super::{Side, counters};
+
+const CERTIFICATE_REMEDY: &str = "check --redis-tls-ca, or verify less with --redis-tls-verify ca or none";
+
+#[derive(Debug, clap::Args)]
+pub struct MoveArgs {
+    /// Side that gets the locks
+    #[arg(long, value_enum, ignore_case = true, value_name = "SIDE")]
+    pub(super) to: Side,
+    #[command(flatten)]
+    pub(super) copy: CopyArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct OpenArgs {
+    /// Open only this Redis user, whose move had --allow-other-clients
+    #[arg(long, value_name = "NAME")]
+    pub(super) lock_user: Option<String>,
+    /// Confirm that no client can lock on Redis, and that its locks have expired
+    #[arg(long)]
+    pub(super) force: bool,
+    #[command(flatten)]
+    pub(super) client: ClientArgs,
+}
+
+#[derive(Debug, Clone, Copy, clap::ValueEnum)]
+enum TlsVerify {
+    Full,
+    Ca,
+    None,
+}
 
 #[derive(Debug, clap::Args)]
 pub struct CopyArgs {
@@ -27,11 +57,14 @@ pub struct CopyArgs {
     /// File with the password for --redis
     #[arg(long, value_name = "FILE")]
     redis_password_file: Option<PathBuf>,
-    /// CA certificate for verifying --redis
+    /// CA certificate for verifying --redis (default: those of the system)
     #[arg(long, value_name = "FILE")]
     redis_tls_ca: Option<PathBuf>,
+    /// What to verify about the certificate of --redis; `ca` accepts any host name and a self-signed one, as redis-cli does
+    #[arg(long, value_enum, ignore_case = true, value_name = "MODE", default_value = "full")]
+    redis_tls_verify: TlsVerify,
     /// Client certificate for --redis
-    #[arg(long, value_name = "FILE", requires_all = ["redis_tls_key", "redis_tls_ca"])]
+    #[arg(long, value_name = "FILE", requires = "redis_tls_key")]
     redis_tls_cert: Option<PathBuf>,
     /// Private key for --redis-tls-cert
     #[arg(long, value_name = "FILE", requires = "redis_tls_cert")]
@@ -42,7 +75,7 @@ pub struct CopyArgs {
     /// File with the application's password or access token for --cluster
     #[arg(long, value_name = "FILE")]
     cluster_password_file: Option<PathBuf>,
-    /// Redis user of the lock connections, which must be disabled (default: Redis must have no other clients)
+    /// Redis user of the lock connections; without it, an import or export allows no client on Redis
     #[arg(long, value_name = "NAME")]
     pub(super) lock_user: Option<String>,
     /// File with the key of every fencing counter, one per line, including those of free locks
@@ -51,16 +84,34 @@ pub struct CopyArgs {
     /// Confirm that the application uses neither INCR nor RFencedLock for fencing tokens
     #[arg(long)]
     pub(super) no_counters: bool,
-    /// List what cannot be copied, and predict the pause; changes only probe locks of its own
+    /// List what cannot be copied, and predict how long the copy takes; changes only probe locks of its own
     #[arg(long)]
     pub(super) dry_run: bool,
     /// Remove the matching locks at the target that the source does not have, such as those of an earlier move
     #[arg(long)]
     pub(super) replace: bool,
-    /// Export although Redis clients are connected to the nodes, because they belong to other applications
+    /// Confirm that you disconnect the lock clients from Redis yourself, because it blocks ACL or CLIENT
+    #[arg(long)]
+    pub(super) cut_manually: bool,
+    /// Close only the application's user on the nodes, because other applications share the namespace
     #[arg(long)]
     pub(super) allow_other_clients: bool,
-    /// Copy even if clients seem to be connected, or a Redisson unlock could be counted twice
+    /// Continue although the source has no matching lock
+    #[arg(long)]
+    pub(super) allow_empty: bool,
+    /// Continue although keys outside the patterns may be locks or counters
+    #[arg(long)]
+    pub(super) allow_unmatched: bool,
+    /// Continue although the database or credential seems to differ from the application's
+    #[arg(long)]
+    pub(super) allow_other_login: bool,
+    /// Read each line of --counters as a key, even if it looks like a comment or a list
+    #[arg(long)]
+    allow_odd_counters: bool,
+    /// Continue although the pause is long, or outlasts the TTL of a lock that is being renewed
+    #[arg(long)]
+    pub(super) allow_long_pause: bool,
+    /// Copy even if clients seem to be connected, a replica is unreachable, or a Redisson unlock could be counted twice
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]
@@ -72,7 +123,9 @@ pub struct CopyArgs {
 impl CopyArgs {
     pub(super) fn selection(&self) -> Result<Selection, Failure> {
         let counters = match &self.counters {
-            Some(path) => read_file("--counters", path, |path| parse_counters(&settings::read_text(path)?))?,
+            Some(path) => read_file("--counters", path, |path| {
+                counters::parse(&settings::read_text(path)?, self.allow_odd_counters)
+            })?,
             None if self.no_counters => BTreeSet::new(),
             None => {
                 return Err(Failure::usage(
@@ -81,24 +134,40 @@ impl CopyArgs {
                 ));
             }
         };
-        Ok(Selection { patterns: self.patterns.clone(), counters })
+        Ok(Selection { patterns: self.patterns.clone(), counters, ..Selection::default() })
     }
 
     pub(super) fn redis_server(&self) -> Result<Server, Failure> {
-        let tls = match (&self.redis_tls_ca, self.redis_tls_cert.clone().zip(self.redis_tls_key.clone())) {
-            (Some(authority), Some((certificate, key))) => {
-                let tls = ClientTls::of_files(&CertificateFiles { certificate, key, authority: authority.clone() });
-                Some(tls.map_err(|why| Failure::usage(format!("--redis-tls-cert: {why}")))?)
-            }
-            (Some(authority), None) => Some(read_file("--redis-tls-ca", authority, ClientTls::of_authority_file)?),
-            (None, _) => None,
-        };
         let server = self.server("--redis", &self.redis, self.redis_password_file.as_deref())?;
-        match (server.url.is_tls, tls) {
-            (true, Some(tls)) => Ok(Server { dialer: Dialer::tcp().encrypted(&tls), ..server }),
-            (false, None) => Ok(server),
-            _ => Err(Failure::usage("--redis: TLS needs both the scheme rediss and --redis-tls-ca")),
+        if server.url.is_tls {
+            return Ok(Server { dialer: Dialer::tcp().encrypted(&self.redis_tls()?), ..server });
         }
+        if self.redis_tls_ca.is_some() || self.redis_tls_cert.is_some() {
+            return Err(Failure::usage("--redis: TLS needs the scheme rediss"));
+        }
+        Ok(server)
+    }
+
+    fn redis_tls(&self) -> Result<ClientTls, Failure> {
+        let parse_authorities = |path: &Path| ForeignTls::parse_authorities(&settings::read_text(path)?);
+        let authorities = match &self.redis_tls_ca {
+            Some(path) => read_file("--redis-tls-ca", path, parse_authorities)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        };
+        let identity = match (&self.redis_tls_cert, &self.redis_tls_key) {
+            (Some(certificate), Some(key)) => Some([
+                read_file("--redis-tls-cert", certificate, settings::read_text)?,
+                read_file("--redis-tls-key", key, settings::read_text)?,
+            ]),
+            _ => None,
+        };
+        let verification = match self.redis_tls_verify {
+            TlsVerify::Full => Verification::IssuerAndName,
+            TlsVerify::Ca => Verification::Issuer,
+            TlsVerify::None => Verification::Nothing,
+        };
+        ClientTls::for_foreign_server(ForeignTls { authorities, identity, verification, remedy: CERTIFICATE_REMEDY })
+            .map_err(|why| Failure::usage(format!("--redis-tls-cert or --redis-tls-key {why}")))
     }
 
     pub(super) fn cluster_server(&self) -> Result<Server, Failure> {
@@ -117,26 +186,14 @@ impl CopyArgs {
             let Secret { raw, cleaned } = read_file(&format!("{flag}-password-file"), path, Secret::read)?;
             url.password = Some(cleaned.unwrap_or(raw));
         }
-        if url.user.is_some() && url.password.is_none() {
-            return Err(Failure::usage(format!(
-                "{flag}: the URL has a user but no password: set {flag}-password-file"
-            )));
+        if url.password.is_none() {
+            // redis-cli reads the only word before the `@` as a password.
+            url.password = url.user.take();
         }
-        Ok(Server { flag, url, dialer: Dialer::tcp(), timeout: self.client.connection.timeout() })
+        Ok(Server { flag, url, dialer: Dialer::tcp(), timeout: self.client.connection.timeout(), client_name: None })
     }
 }
 
 fn read_file<T>(flag: &str, path: &Path, read: impl FnOnce(&Path) -> Result<T, String>) -> Result<T, Failure> {
     read(path).map_err(|why| Failure::usage(format!("{flag}: {} {why}", display_path(path))))
-}
-
-fn parse_counters(text: &str) -> Result<BTreeSet<Bytes>, String> {
-    let keys = text.lines().map(settings::trim_quotes_and_whitespace).filter(|key| !key.is_empty());
-    if let Some(pattern) = keys.clone().find(|key| key.contains('*')) {
-        return Err(format!(
-            "has the pattern {pattern:?}: list each key, because a counter may not exist on Redis yet"
-        ));
-    }
-    let keys: BTreeSet<_> = keys.map(|key| Bytes::from(key.to_owned())).collect();
-    if keys.is_empty() { Err("is empty: list the counters, or pass --no-counters".to_owned()) } else { Ok(keys) }
 }

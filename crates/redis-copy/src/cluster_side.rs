@@ -1,15 +1,15 @@
 //! Reads the locks, limits and latest token of the cluster. The Redis port cannot list keys, so this uses the native API.
 
-use futures_util::future::try_join_all;
 use leasehold_cli::args::ClientArgs;
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_client::{Client, LockInfo, Mode};
+use leasehold_client::{Client, ClientOptions, Holder, LockInfo, Mode};
 use leasehold_redis::names;
 
+use super::selection::{PROBE_PREFIX, Selection};
 use super::server::Server;
-use super::snapshot::{Lock, Selection, Snapshot};
-use super::write;
+use super::snapshot::{Lock, Snapshot};
+use super::write::{self, Target};
 
 #[derive(Debug)]
 pub(super) struct Limits {
@@ -22,6 +22,9 @@ pub(super) struct Limits {
 pub(super) struct ClusterSide {
     client: Client,
     pub(super) limits: Limits,
+    /// The name of the application's principal, as of the last probe. Empty if it has none.
+    principal: String,
+    ttl_by_policy: Option<u64>,
 }
 
 impl ClusterSide {
@@ -38,37 +41,73 @@ impl ClusterSide {
             name_bytes_max: limit("name_bytes_max")?,
             owner_bytes_max: limit("owner_bytes_max")?,
         };
-        Ok(Self { client, limits })
+        Ok(Self { client, limits, principal: String::new(), ttl_by_policy: None })
+    }
+
+    pub(super) fn options(&self) -> &ClientOptions {
+        self.client.options()
     }
 
     /// Returns a token that is above all earlier ones, and below all later ones.
     ///
     /// The probe lock is acquired through `port` and read through the native API, which proves that both lead to the
     /// same cluster and namespace. Otherwise an export would find no locks, and succeed.
-    pub(super) async fn probe_token(&self, port: &Server) -> Result<u64, Failure> {
-        let probe = [write::probe_lock(None)];
-        write::put(port, &probe).await?;
-        let lock = self.client.get(&String::from_utf8_lossy(&probe[0].0)).await?;
-        write::remove(port, &probe).await?;
-        let namespace = &self.client.options().namespace;
+    pub(super) async fn probe(&mut self, port: &Server) -> Result<u64, Failure> {
+        let namespace = &self.options().namespace;
         let problem = format!(
             "its locks do not appear in the namespace {namespace:?} at --endpoints: set --namespace to that of the \
              application's credential and database"
         );
-        lock.holders.first().map(|holder| holder.token).ok_or_else(|| port.failure(Exit::Usage, problem))
+        let elsewhere = port.failure(Exit::Usage, problem);
+        let (probe, mut target) = ([write::probe_lock(None)], Target::Cluster(port.clone()));
+        match write::put(&mut target, &probe).await {
+            // The record of its namespace would have let the probe in.
+            Err(failure) if failure.message.contains("is closed to Redis clients") => return Err(elsewhere),
+            put => put?,
+        }
+        let lock = self.client.get(&String::from_utf8_lossy(&probe[0].0)).await?;
+        write::remove(&mut target, &probe).await?;
+        let holder = lock.holders.into_iter().next().ok_or(elsewhere)?;
+        self.principal = holder.principal;
+        Ok(holder.token)
     }
 
-    pub(super) async fn read(&self, selection: &Selection) -> Result<Snapshot, Failure> {
+    /// Returns the TTL that the node's policy gives to a lock without one, or `None` if it rejects such a lock.
+    pub(super) async fn ttl_by_policy(&mut self, port: &Server) -> Result<Option<u64>, Failure> {
+        if self.ttl_by_policy.is_none() {
+            let probe = [write::probe_lock(None)];
+            let [(key, lock)] = &probe;
+            match port.connect().await?.call(vec!["SETNX".into(), key.clone(), lock.owner.clone()]).await {
+                Err(failure) if failure.message.contains("set-without-ttl") => return Ok(None),
+                acquired => drop(acquired?),
+            }
+            let holders = self.client.get(&String::from_utf8_lossy(key)).await?.holders;
+            self.ttl_by_policy =
+                holders.first().map(|holder| (holder.held_ms + holder.left_ms).min(self.limits.ttl_ms_max));
+            write::remove(&mut Target::Cluster(port.clone()), &probe).await?;
+        }
+        Ok(self.ttl_by_policy)
+    }
+
+    /// If `is_user_only` is set, only the locks of the application's principal are reported as unmatched.
+    pub(super) async fn read(&self, selection: &Selection, is_user_only: bool) -> Result<Snapshot, Failure> {
         let mut snapshot = Snapshot::default();
-        let prefixes = selection.prefixes();
-        for info in try_join_all(prefixes.iter().map(|prefix| self.client.list(prefix))).await?.into_iter().flatten() {
+        let is_own = |holder: &Holder| !holder.principal.is_empty() && holder.principal == self.principal;
+        let is_of_application = |holder: &Holder| is_from_redis_port(holder) && (!is_user_only || is_own(holder));
+        for info in self.client.list("").await? {
             if selection.matches(info.name.as_bytes()) {
                 let lock = to_lock(&info).map_err(|what| format!("{what}: let that end first"));
                 snapshot.insert(info.name.into(), lock);
+            } else if !info.name.starts_with(PROBE_PREFIX) && info.holders.iter().any(is_of_application) {
+                snapshot.unmatched.insert(info.name.into());
             }
         }
         Ok(snapshot)
     }
+}
+
+fn is_from_redis_port(holder: &Holder) -> bool {
+    holder.metadata.starts_with("redis ")
 }
 
 fn to_lock(info: &LockInfo) -> Result<Lock, &'static str> {
@@ -76,7 +115,7 @@ fn to_lock(info: &LockInfo) -> Result<Lock, &'static str> {
         _ if info.delay_left_ms > 0 => Err("has a lock delay"),
         _ if !info.reservations.is_empty() => Err("has a reservation"),
         _ if info.waiter_count > 0 => Err("has a native client in its queue"),
-        [holder] if holder.mode() == Mode::Exclusive && holder.metadata.starts_with("redis ") => Ok(Lock {
+        [holder] if holder.mode() == Mode::Exclusive && is_from_redis_port(holder) => Ok(Lock {
             owner: names::owner_to_value(&holder.owner),
             hold_count: names::decode_hold_count(&holder.value),
             remaining_ms: holder.left_ms,

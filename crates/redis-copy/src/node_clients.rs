@@ -1,4 +1,4 @@
-//! Finds the Redis clients of the nodes, which would keep using the cluster after an export.
+//! Connects to the Redis port of the nodes, and finds the clients that an export would cut off.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 const OTHER_NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Connects, and checks that the server is a node.
-pub(super) async fn connect(server: &Server) -> Result<Connection<'_>, Failure> {
+pub(super) async fn connect(server: &Server) -> Result<Connection, Failure> {
     let mut node = server.connect().await?;
     if node.text(&["INFO", "server"]).await?.contains("server_name:leasehold") {
         return Ok(node);
@@ -24,8 +24,15 @@ pub(super) async fn connect(server: &Server) -> Result<Connection<'_>, Failure> 
     Err(server.failure(Exit::Usage, "this is not a Leasehold node: use the Redis port of a node, not a proxy"))
 }
 
+/// Returns the user that the node knows this connection as. For an access token, that is the name of its principal.
+pub(super) async fn own_user(node: &mut Connection) -> Result<String, Failure> {
+    let info = node.text(&["CLIENT", "INFO"]).await?;
+    let user = info.split_once(" user=").and_then(|(_, rest)| rest.split_once(" lib-name="));
+    user.map(|(user, _)| user.to_owned()).ok_or_else(|| node.invalid_reply())
+}
+
 /// Fails if any node has a Redis client besides this command. Skips nodes that are not ready or unreachable.
-pub(super) async fn ensure_none(node: &mut Connection<'_>) -> Result<(), Failure> {
+pub(super) async fn ensure_none(node: &mut Connection) -> Result<(), Failure> {
     let others = other_nodes(node).await?;
     ensure_alone(node).await?;
     for other in join_all(others.iter().map(Server::connect)).await {
@@ -40,7 +47,7 @@ pub(super) async fn ensure_none(node: &mut Connection<'_>) -> Result<(), Failure
     Ok(())
 }
 
-async fn other_nodes(node: &mut Connection<'_>) -> Result<Vec<Server>, Failure> {
+async fn other_nodes(node: &mut Connection) -> Result<Vec<Server>, Failure> {
     let Frame::Array(sentinels) = node.call(command(&["SENTINEL", "SENTINELS", SENTINEL_MASTER_NAME])).await? else {
         return Err(node.invalid_reply());
     };
@@ -56,7 +63,7 @@ async fn other_nodes(node: &mut Connection<'_>) -> Result<Vec<Server>, Failure> 
     sentinels.iter().map(to_server).collect::<Option<_>>().ok_or_else(|| node.invalid_reply())
 }
 
-async fn ensure_alone(node: &mut Connection<'_>) -> Result<(), Failure> {
+async fn ensure_alone(node: &mut Connection) -> Result<(), Failure> {
     for _ in 0..POLLS_MAX {
         if node.text(&["INFO", "clients"]).await?.lines().any(|line| line == "connected_clients:1") {
             return Ok(());

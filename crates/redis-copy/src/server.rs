@@ -14,11 +14,14 @@ pub(super) use redis_protocol::resp2::types::BytesFrame as Frame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::url::RedisUrl;
+use super::with_advice;
 
 /// A node runs only 64 commands of a connection at a time, so a large copy needs several.
 const CONNECTIONS_MAX: usize = 8;
 /// Commands that are sent before their replies are read. The replies must fit into the socket buffers.
-const BATCH_SIZE: usize = 256;
+const BATCH_SIZE: usize = 1_024;
+/// Fewer commands are not worth another connection.
+const SHARE_MIN: usize = 256;
 const READ_BYTES: usize = 256 << 10;
 
 pub(super) type Command = Vec<Bytes>;
@@ -38,21 +41,22 @@ pub(super) struct Server {
     pub(super) url: RedisUrl,
     pub(super) dialer: Dialer,
     pub(super) timeout: Duration,
+    /// For `CLIENT SETNAME`.
+    pub(super) client_name: Option<String>,
 }
 
 impl Server {
     /// Connects, authenticates and selects the database.
-    pub(super) async fn connect(&self) -> Result<Connection<'_>, Failure> {
+    pub(super) async fn connect(&self) -> Result<Connection, Failure> {
         let RedisUrl { user, password, address, database, .. } = &self.url;
         let stream = self.with_timeout(self.dialer.dial(address)).await?;
-        let mut connection = Connection { server: self, stream, input: BytesMut::new() };
+        let mut connection = Connection { server: self.clone(), stream, input: BytesMut::new() };
         if let Some(password) = password {
             let words: Vec<_> = ["AUTH"].into_iter().chain(user.as_deref()).chain([password.as_str()]).collect();
             connection.call(command(&words)).await.map_err(|failure| match failure.exit {
                 Exit::Rejected => {
                     let flag = self.flag;
-                    let remedy = format!("check the user in {flag}, and the password in {flag}-password-file");
-                    Failure { message: format!("{}\n{remedy}", failure.message), ..failure }
+                    with_advice(failure, format!("check the user in {flag}, and the password in {flag}-password-file"))
                 }
                 _ => failure,
             })?;
@@ -60,12 +64,15 @@ impl Server {
         if *database != 0 {
             connection.call(command(&["SELECT", &database.to_string()])).await?;
         }
+        if let Some(name) = &self.client_name {
+            connection.call(command(&["CLIENT", "SETNAME", name])).await?;
+        }
         Ok(connection)
     }
 
     /// Runs independent commands concurrently, and returns their replies in order.
     pub(super) async fn run_all(&self, commands: &[Command]) -> Result<Vec<Frame>, Failure> {
-        let shares = commands.chunks(commands.len().div_ceil(CONNECTIONS_MAX).max(BATCH_SIZE));
+        let shares = commands.chunks(commands.len().div_ceil(CONNECTIONS_MAX).max(SHARE_MIN));
         let runs = shares.map(|share| async move { self.connect().await?.pipeline(share).await });
         Ok(try_join_all(runs).await?.concat())
     }
@@ -80,20 +87,22 @@ impl Server {
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no response within {}", format_duration(self.timeout)),
         };
-        Err(self.failure(
-            Exit::Unavailable,
-            format!("{problem}: check the port, that it is running, and whether it uses TLS"),
-        ))
+        let advice = match self.flag {
+            _ if problem.contains(": check --") => "",
+            "--redis" if self.url.is_tls => ": check the port, that it uses TLS, and whether it needs --redis-tls-cert",
+            _ => ": check the port, that it is running, and whether it uses TLS",
+        };
+        Err(self.failure(Exit::Unavailable, format!("{problem}{advice}")))
     }
 }
 
-pub(super) struct Connection<'a> {
-    pub(super) server: &'a Server,
+pub(super) struct Connection {
+    pub(super) server: Server,
     stream: Box<dyn ByteStream>,
     input: BytesMut,
 }
 
-impl Connection<'_> {
+impl Connection {
     pub(super) async fn call(&mut self, command: Command) -> Result<Frame, Failure> {
         Ok(self.pipeline(&[command]).await?.remove(0))
     }

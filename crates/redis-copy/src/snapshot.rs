@@ -3,36 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use leasehold_redis::glob;
-
-/// The prefix of the keys that this command locks for its own checks.
-pub(super) const PROBE_PREFIX: &str = "leasehold:probe:";
-/// Keeps a prefix valid even if its pattern is longer than any lock name.
-const PREFIX_CHARS_MAX: usize = 32;
-
-/// The keys to copy.
-#[derive(Debug)]
-pub(super) struct Selection {
-    pub(super) patterns: Vec<String>,
-    pub(super) counters: BTreeSet<Bytes>,
-}
-
-impl Selection {
-    pub(super) fn matches(&self, key: &[u8]) -> bool {
-        !key.starts_with(PROBE_PREFIX.as_bytes())
-            && self.patterns.iter().any(|pattern| glob::matches(pattern.as_bytes(), key))
-    }
-
-    /// Returns name prefixes that cover all selected keys, and none of them twice.
-    pub(super) fn prefixes(&self) -> Vec<String> {
-        let is_literal = |c: &char| !c.is_control() && !"*?[\\".contains(*c);
-        let to_prefix = |pattern: &String| pattern.chars().take_while(is_literal).take(PREFIX_CHARS_MAX).collect();
-        let mut prefixes: Vec<String> = self.patterns.iter().map(to_prefix).collect();
-        prefixes.sort();
-        prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
-        prefixes
-    }
-}
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Lock {
@@ -67,6 +37,10 @@ pub(super) struct Snapshot {
     pub(super) locks: BTreeMap<Bytes, Lock>,
     /// The selected keys that cannot be copied, each with the reason and remedy.
     pub(super) unmovable: BTreeMap<Bytes, String>,
+    /// The keys outside the selection that may be locks or counters of the application.
+    pub(super) unmatched: BTreeSet<Bytes>,
+    /// The unmovable keys that lack only a TTL.
+    pub(super) without_ttl: Vec<(Bytes, Lock)>,
     /// Only Redis stores counters. A listed one that does not exist is 0.
     pub(super) counters: BTreeMap<Bytes, u64>,
     /// Only Redis can list latches.
@@ -78,6 +52,19 @@ impl Snapshot {
         match lock {
             Ok(lock) => drop(self.locks.insert(key, lock)),
             Err(reason) => drop(self.unmovable.insert(key, reason)),
+        }
+    }
+
+    pub(super) fn highest_counter(&self) -> u64 {
+        self.counters.values().copied().max().unwrap_or_default()
+    }
+
+    /// Makes the locks without a TTL movable, if the nodes' policy gives them one.
+    pub(super) fn set_missing_ttls(&mut self, ttl_ms: Option<u64>) {
+        let Some(remaining_ms) = ttl_ms else { return };
+        for (key, lock) in self.without_ttl.drain(..) {
+            self.unmovable.remove(&key);
+            self.locks.insert(key, Lock { remaining_ms, ..lock });
         }
     }
 
@@ -97,15 +84,6 @@ impl Snapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn prefixes_end_at_the_first_wildcard_and_do_not_overlap() {
-        let prefixes = |patterns: &[&str]| {
-            Selection { patterns: patterns.iter().map(ToString::to_string).collect(), counters: [].into() }.prefixes()
-        };
-        assert_eq!(prefixes(&["lock:a*", "job[12]", "lock:?x", "lock:b", r"a\*b"]), ["a", "job", "lock:"]);
-        assert_eq!(prefixes(&["lock:*", "*:lock"]), [""]);
-    }
 
     #[test]
     fn acquires_extensions_and_increments_are_changes_but_expiry_is_not() {

@@ -6,18 +6,22 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::exit::Failure;
 use leasehold_platform::random;
 use rand::Rng;
 
-use super::server::{Frame, Server, eval};
-use super::snapshot::{Latch, Lock, PROBE_PREFIX};
+use super::selection::PROBE_PREFIX;
+use super::server::{Command, Connection, Frame, Server, eval};
+use super::snapshot::{Latch, Lock};
 
+/// The scripts that put a lock never shorten it, because a delayed one may follow a renewal.
 const PUT_STRING: &str = "local owner = redis.call('get', KEYS[1])
     if owner and owner ~= ARGV[1] then return 0 end
+    if owner and redis.call('pttl', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end
     redis.call('set', KEYS[1], ARGV[1], 'px', ARGV[2]) return 1";
 const PUT_HASH: &str = "if redis.call('exists', KEYS[1]) == 0 then redis.call('hincrby', KEYS[1], ARGV[1], ARGV[3])
-    elseif redis.call('hexists', KEYS[1], ARGV[1]) == 0 then return 0 end
+    elseif redis.call('hexists', KEYS[1], ARGV[1]) == 0 then return 0
+    elseif redis.call('pttl', KEYS[1]) >= tonumber(ARGV[2]) then return 1 end
     redis.call('pexpire', KEYS[1], ARGV[2]) return 1";
 const REMOVE_STRING: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then redis.call('del', KEYS[1]) end";
 const REMOVE_HASH: &str = "if redis.call('hexists', KEYS[1], ARGV[1]) == 1 then redis.call('del', KEYS[1]) end";
@@ -31,14 +35,29 @@ const RAISE_COUNTER: &str =
 /// The only TTL that every setting of `ttl-min` and `ttl-max` allows.
 const PROBE_TTL_MS: u64 = 30_000;
 
+pub(super) enum Target<'a> {
+    /// Only this connection is used, so that a later command can end the copy by closing it.
+    Redis(&'a mut Connection),
+    Cluster(Server),
+}
+
+impl Target<'_> {
+    async fn run_all(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Failure> {
+        match self {
+            Self::Redis(connection) => connection.pipeline(commands).await,
+            Self::Cluster(port) => port.run_all(commands).await,
+        }
+    }
+}
+
 /// Returns a lock with an unused key.
 pub(super) fn probe_lock(hold_count: Option<i64>) -> (Bytes, Lock) {
     let key = format!("{PROBE_PREFIX}{:032x}", random::rng().random::<u128>());
     (key.into(), Lock { owner: "leasehold".into(), hold_count, remaining_ms: PROBE_TTL_MS, ..Lock::default() })
 }
 
-/// Acquires each lock, or sets its TTL if its owner already holds it.
-pub(super) async fn put(target: &Server, locks: &[(Bytes, Lock)]) -> Result<(), Failure> {
+/// Acquires each lock, or extends it if its owner already holds it.
+pub(super) async fn put(target: &mut Target<'_>, locks: &[(Bytes, Lock)]) -> Result<(), Failure> {
     let to_command = |(key, lock): &(Bytes, Lock)| {
         let script = if lock.hold_count.is_some() { PUT_HASH } else { PUT_STRING };
         let args = [lock.owner.clone(), to_arg(lock.remaining_ms), to_arg(lock.hold_count.unwrap_or_default())];
@@ -48,12 +67,13 @@ pub(super) async fn put(target: &Server, locks: &[(Bytes, Lock)]) -> Result<(), 
     let Some(((key, _), _)) = locks.iter().zip(replies).find(|(_, reply)| *reply != Frame::Integer(1)) else {
         return Ok(());
     };
-    let problem = format!("a client acquired {:?} during the copy: disconnect it", String::from_utf8_lossy(key));
-    Err(target.failure(Exit::Rejected, problem))
+    let problem =
+        format!("a client acquired {:?} at the target during the copy: disconnect it", String::from_utf8_lossy(key));
+    Err(super::rejected(problem))
 }
 
 /// Releases each lock if it still has this owner.
-pub(super) async fn remove(target: &Server, locks: &[(Bytes, Lock)]) -> Result<(), Failure> {
+pub(super) async fn remove(target: &mut Target<'_>, locks: &[(Bytes, Lock)]) -> Result<(), Failure> {
     let to_command = |(key, lock): &(Bytes, Lock)| {
         let script = if lock.hold_count.is_some() { REMOVE_HASH } else { REMOVE_STRING };
         eval(script, std::slice::from_ref(key), std::slice::from_ref(&lock.owner))
@@ -62,7 +82,11 @@ pub(super) async fn remove(target: &Server, locks: &[(Bytes, Lock)]) -> Result<(
 }
 
 /// Stores the latches of `locks`, and ignores all others.
-pub(super) async fn put_latches(target: &Server, latches: &[Latch], locks: &[(Bytes, Lock)]) -> Result<(), Failure> {
+pub(super) async fn put_latches(
+    target: &mut Target<'_>,
+    latches: &[Latch],
+    locks: &[(Bytes, Lock)],
+) -> Result<(), Failure> {
     let locks: BTreeMap<_, _> = locks.iter().map(|(key, lock)| (key, lock)).collect();
     let to_command = |latch: &Latch| {
         let lock = locks.get(&latch.lock)?;
@@ -72,7 +96,11 @@ pub(super) async fn put_latches(target: &Server, latches: &[Latch], locks: &[(By
     target.run_all(&latches.iter().filter_map(to_command).collect::<Vec<_>>()).await.map(drop)
 }
 
-pub(super) async fn raise_counters(redis: &Server, keys: impl Iterator<Item = &Bytes>, to: u64) -> Result<(), Failure> {
+pub(super) async fn raise_counters(
+    redis: &mut Target<'_>,
+    keys: impl Iterator<Item = &Bytes>,
+    to: u64,
+) -> Result<(), Failure> {
     let commands: Vec<_> = keys.map(|key| eval(RAISE_COUNTER, std::slice::from_ref(key), &[to_arg(to)])).collect();
     redis.run_all(&commands).await.map(drop)
 }

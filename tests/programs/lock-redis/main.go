@@ -3,6 +3,7 @@
 //
 //	lock-redis behaviours   what the building block says; a line for each that was seen, an error at the first that was not
 //	lock-redis contend      workers on different nodes contend for few locks until standard input ends
+//	lock-redis sidecar JSON  see runSidecar
 package main
 
 import (
@@ -32,8 +33,10 @@ func main() {
 		}
 	case len(os.Args) == 2 && os.Args[1] == "contend":
 		run()
+	case len(os.Args) == 3 && os.Args[1] == "sidecar":
+		runSidecar(os.Args[2])
 	default:
-		contend.Check(false, "usage: lock-redis behaviours|contend")
+		contend.Check(false, "usage: lock-redis behaviours|contend|sidecar JSON")
 	}
 }
 

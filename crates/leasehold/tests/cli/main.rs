@@ -34,6 +34,7 @@ mod observe;
 mod pty;
 mod redis;
 mod redis_copy;
+mod redis_move;
 mod serve;
 mod settings;
 mod setup;

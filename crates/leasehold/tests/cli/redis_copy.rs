@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
@@ -14,19 +15,19 @@ const REDISSON_UNLOCK: &str = "local done = redis.call('get', KEYS[2]) if done t
     redis.call('hincrby', KEYS[1], ARGV[1], -1) redis.call('pexpire', KEYS[1], 600000)
     redis.call('set', KEYS[2], 0, 'px', 60000) return 0";
 
-fn free_address() -> String {
+pub(crate) fn free_address() -> String {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
 }
 
-fn port(address: &str) -> &str {
+pub(crate) fn port(address: &str) -> &str {
     address.rsplit_once(':').unwrap().1
 }
 
-fn redis_cli(address: &str, words: &[&str]) -> String {
+pub(crate) fn redis_cli(address: &str, words: &[&str]) -> String {
     run(Command::new("redis-cli").args(["-p", port(address)]).args(words)).stdout.trim().to_owned()
 }
 
-struct KilledOnDrop(BackgroundProcess);
+pub(crate) struct KilledOnDrop(pub(crate) BackgroundProcess);
 
 impl Drop for KilledOnDrop {
     fn drop(&mut self) {
@@ -36,41 +37,57 @@ impl Drop for KilledOnDrop {
     }
 }
 
+/// The first of `flags` can be a config file.
+pub(crate) fn start_redis(address: &str, flags: &[&str], dir: &Path) -> KilledOnDrop {
+    let mut server = Command::new("redis-server");
+    server.args(flags).args(["--port", port(address), "--bind", "127.0.0.1", "--save", ""]);
+    let mut redis = KilledOnDrop(BackgroundProcess::start(server.current_dir(dir)));
+    redis.0.read_line_containing("Ready to accept connections");
+    redis
+}
+
 /// A Redis and a node.
-struct Pair {
-    cluster: Cluster,
-    redis_address: String,
-    node_address: String,
-    _redis: KilledOnDrop,
+pub(crate) struct Pair {
+    pub(crate) cluster: Cluster,
+    pub(crate) redis_address: String,
+    pub(crate) node_address: String,
+    _redis: (KilledOnDrop, tempfile::TempDir),
 }
 
 impl Pair {
+    /// The lock user is disabled.
     fn start(redis_flags: &[&str]) -> Option<Self> {
+        Self::start_with(redis_flags, &[]).inspect(|pair| assert_eq!(pair.redis("ACL SETUSER locks off"), "OK"))
+    }
+
+    /// Like `start`, but the cluster keeps no record of the owner, so that either side can be overwritten at any time.
+    fn start_without_record() -> Option<Self> {
+        Self::start_with(&[], &["--level-max", "6"])
+            .inspect(|pair| assert_eq!(pair.redis("ACL SETUSER locks off"), "OK"))
+    }
+
+    pub(crate) fn start_with(redis_flags: &[&str], node_flags: &[&str]) -> Option<Self> {
         if Command::new("redis-server").arg("--version").output().is_err() {
             report_skipped("redis-server is not installed; no locks are copied");
             return None;
         }
         let node_address = free_address();
-        let cluster = Cluster::start_with_flags(&["--redis-listen", &node_address]);
-        let (redis_address, mut server) = (free_address(), Command::new("redis-server"));
-        server.args(["--port", port(&redis_address), "--bind", "127.0.0.1", "--save", ""]).args(redis_flags);
-        let mut redis = KilledOnDrop(BackgroundProcess::start(server.current_dir(cluster.dir.path())));
-        redis.0.read_line_containing("Ready to accept connections");
-        let pair = Self { cluster, redis_address, node_address, _redis: redis };
-        assert_eq!(pair.redis("ACL SETUSER locks off"), "OK");
-        Some(pair)
+        let cluster = Cluster::start_with_flags(&[&["--redis-listen", &node_address], node_flags].concat());
+        let (redis_address, redis_dir) = (free_address(), tempfile::tempdir().unwrap());
+        let redis = start_redis(&redis_address, redis_flags, redis_dir.path());
+        Some(Self { cluster, redis_address, node_address, _redis: (redis, redis_dir) })
     }
 
-    fn redis(&self, command: &str) -> String {
+    pub(crate) fn redis(&self, command: &str) -> String {
         redis_cli(&self.redis_address, &command.split(' ').collect::<Vec<_>>())
     }
 
-    fn node(&self, command: &str) -> String {
+    pub(crate) fn node(&self, command: &str) -> String {
         redis_cli(&self.node_address, &command.split(' ').collect::<Vec<_>>())
     }
 
     /// Runs `leasehold redis` in the cluster's directory.
-    fn run(&self, arguments: &str) -> RunOutput {
+    pub(crate) fn run(&self, arguments: &str) -> RunOutput {
         run(self.cluster.command(["redis"]).args(arguments.split(' ')).current_dir(self.cluster.dir.path()))
     }
 
@@ -79,13 +96,13 @@ impl Pair {
         self.run(&format!("{arguments} lock:* --lock-user locks --redis {redis_address} --cluster {node_address}"))
     }
 
-    fn write_file(&self, name: &str, text: &str) {
+    pub(crate) fn write_file(&self, name: &str, text: &str) {
         fs::write(self.cluster.dir.path().join(name), text).unwrap();
     }
 }
 
 #[track_caller]
-fn assert_problems(output: RunOutput, expected: &[(&str, &str)]) {
+pub(crate) fn assert_problems(output: RunOutput, expected: &[(&str, &str)]) {
     let report = output.json();
     let problems = report["problems"].as_array().unwrap();
     assert!(output.code == 65 && problems.len() == expected.len(), "{output:?}");
@@ -96,7 +113,7 @@ fn assert_problems(output: RunOutput, expected: &[(&str, &str)]) {
 
 #[test]
 fn locks_keep_owner_count_and_ttl_in_both_directions() {
-    let Some(pair) = Pair::start(&[]) else { return };
+    let Some(pair) = Pair::start_without_record() else { return };
     for command in ["SET lock:a \u{1}é PX 600000", "HSET lock:b thread 2", "PEXPIRE lock:b 600000", "SET cache x"] {
         pair.redis(command);
     }
@@ -115,6 +132,53 @@ fn locks_keep_owner_count_and_ttl_in_both_directions() {
         }
     }
     assert_eq!([pair.node("EXISTS cache"), pair.redis("DBSIZE")], ["0", "3"]);
+}
+
+#[test]
+fn owner_is_recorded_and_never_overwritten() {
+    let Some(pair) = Pair::start(&[]) else { return };
+    pair.redis("SET lock:a me EX 600");
+    assert_problems(pair.copy("export --no-counters --replace -o json"), &[("the patterns", "--allow-empty")]);
+    pair.redis("RPUSH lock:list job");
+    assert_problems(pair.copy("import --no-counters -o json"), &[("lock:list", "is a list")]);
+    assert_problems(pair.copy("export --no-counters --replace --force -o json"), &[("lock:a", "Redis owns the locks")]);
+    pair.redis("DEL lock:list");
+    pair.copy("import --no-counters").expect_success();
+
+    pair.node("DELEX lock:a IFEQ me");
+    pair.node("SET lock:b you EX 600");
+    let overwritten = [("lock:b", "the cluster owns the locks"), ("lock:a", "the cluster owns the locks")];
+    assert_problems(pair.copy("import --no-counters --replace -o json"), &overwritten);
+    pair.redis("SET other:a them EX 600");
+    let Pair { redis_address, node_address, .. } = &pair;
+    let sides = format!("--no-counters --lock-user locks --redis {redis_address} --cluster {node_address}");
+    pair.run(&format!("import other:* {sides}")).expect_success();
+    assert_problems(pair.copy("export --no-counters -o json"), &[("other:a", "--allow-unmatched")]);
+
+    pair.copy("export other:* --no-counters --replace").expect_success();
+    assert_eq!(pair.redis("MGET other:a lock:a lock:b"), "them\n\nyou");
+    assert!(pair.node("SET lock:c late NX EX 600").contains("Redis owns its locks"));
+}
+
+#[test]
+fn lower_format_level_copies_and_says_what_it_lacks() {
+    let Some(pair) = Pair::start_without_record() else { return };
+    pair.redis("SET lock:a me EX 600");
+    assert!(pair.copy("import --no-counters").expect_success().stderr.contains("format level 7"));
+    assert_fails(pair.copy("prepare --to cluster --no-counters"), 65, "raise-level");
+}
+
+#[test]
+fn connections_of_a_sentinel_are_not_clients() {
+    let Some(pair) = Pair::start(&[]) else { return };
+    pair.write_file("sentinel.conf", &format!("sentinel monitor main 127.0.0.1 {} 1\n", port(&pair.redis_address)));
+    let mut sentinel = Command::new("redis-server");
+    sentinel.args(["sentinel.conf", "--sentinel", "--bind", "127.0.0.1", "--port", port(&free_address())]);
+    let _sentinel = KilledOnDrop(BackgroundProcess::start(sentinel.current_dir(pair.cluster.dir.path())));
+    eventually("Sentinel connects", || pair.redis("CLIENT LIST").matches("name=sentinel-").count() == 2);
+    pair.redis("SET lock:a me EX 600");
+    let import = format!("import lock:* --no-counters --redis {} --cluster {}", pair.redis_address, pair.node_address);
+    eventually("Redis has noticed that redis-cli is gone", || pair.run(&import).code == 0);
 }
 
 #[test]
@@ -150,7 +214,7 @@ fn unmovable_keys_are_listed_and_nothing_is_copied() {
 
 #[test]
 fn only_replace_removes_the_locks_of_other_owners() {
-    let Some(pair) = Pair::start(&[]) else { return };
+    let Some(pair) = Pair::start_without_record() else { return };
     let [redis, node]: [fn(&Pair, &str) -> String; 2] = [Pair::redis, Pair::node];
     for (direction, source, target) in [("import", redis, node), ("export", node, redis)] {
         let [key, stale] = ["a", "stale"].map(|name| format!("lock:{direction}:{name}"));
@@ -164,12 +228,13 @@ fn only_replace_removes_the_locks_of_other_owners() {
         assert_eq!(target(&pair, &format!("GET {key}")), "old");
         pair.copy(&format!("{direction} --no-counters --replace")).expect_success();
         assert_eq!(target(&pair, &format!("MGET {key} {stale} other")), "new\n\nold");
+        target(&pair, "DELEX other IFEQ old");
     }
 }
 
 #[test]
 fn counters_of_free_and_new_locks_are_raised_and_checked() {
-    let Some(pair) = Pair::start(&[]) else { return };
+    let Some(pair) = Pair::start_without_record() else { return };
     let redisson = "redisson_lock_token:{lock:free}";
     pair.redis(&format!("SET {redisson} 7"));
     assert_fails(pair.copy("export"), 64, "--counters FILE");
@@ -233,7 +298,7 @@ fn remaining_clients_and_wrong_servers_are_rejected() {
     eventually("the client connects", || pair.redis("CLIENT LIST").contains("user=locks"));
     pair.redis("ACL SETUSER locks off");
     assert_fails(pair.copy("import --no-counters"), 65, "Redis has a client at");
-    pair.copy("import --no-counters --force").expect_success();
+    pair.copy("import --no-counters --force --allow-empty").expect_success();
     pair.redis("ACL SETUSER default -acl");
     assert_fails(pair.copy("import --no-counters --dry-run"), 65, "NOPERM");
 
@@ -275,7 +340,13 @@ fn both_sides_accept_tls_and_passwords() {
     let import = |password: &str| {
         let mut command =
             pair.cluster.command(["redis", "import", "lock:*", "--no-counters", "--namespace", "billing"]);
-        command.args(["--lock-user", "locks", "--redis", &format!("rediss://admin@{tls_address}/3")]);
+        command.args([
+            "--allow-other-login",
+            "--lock-user",
+            "locks",
+            "--redis",
+            &format!("rediss://admin@{tls_address}/3"),
+        ]);
         command.args(["--redis-tls-ca", ca, "--redis-tls-cert", certificate, "--redis-tls-key", key]);
         command.arg("--redis-password-file").arg(pair.cluster.dir.path().join("password"));
         run(command.args(["--cluster", &format!("rediss://app:{password}@{}", pair.node_address)]))

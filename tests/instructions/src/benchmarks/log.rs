@@ -47,7 +47,7 @@ impl LogDriver {
 
 /// Builds a command for a call that starts at `now`.
 pub(crate) fn command(now: LogTime, operation: Operation) -> Command {
-    Command { principal: None, not_after: Some(now.plus_ms(CALL_TIMEOUT_MS)), operation }
+    Command { not_after: Some(now.plus_ms(CALL_TIMEOUT_MS)), ..Command::new(operation) }
 }
 
 /// Encodes an operation as a command, in its wire and log format.

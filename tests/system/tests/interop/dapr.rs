@@ -13,7 +13,7 @@ use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_testkit::clients::Program;
 use leasehold_testkit::clients::tools::{self, Launcher};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, free_port, leasehold_binary};
-use leasehold_tests::{acquire_cluster_permit, code_blocks};
+use leasehold_tests::acquire_cluster_permit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
@@ -100,16 +100,6 @@ async fn mutual_exclusion_holds_across_leader_kill() -> Result<()> {
     Ok(())
 }
 
-/// Returns the component definition from docs/dapr.md, with the addresses of this cluster.
-fn component_yaml(cluster: &Cluster) -> Result<String> {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/dapr.md"))?;
-    let component = code_blocks(&page).into_iter().find(|block| block.language == "yaml").context("a component")?;
-    let addresses: Vec<String> = cluster.ids().into_iter().map(|id| cluster.node(id).redis_address()).collect();
-    let documented = "10.0.0.1:7403,10.0.0.2:7403,10.0.0.3:7403";
-    ensure!(component.text.contains(documented), "the page does not mention {documented}");
-    Ok(component.text.replace(documented, &addresses.join(",")))
-}
-
 /// Takes longer than 5 s: each node is killed in turn under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
@@ -117,7 +107,7 @@ async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut cluster = Cluster::start(ClusterOptions { redis: true, ..cluster_options() }).await?;
     let dir = tempfile::tempdir()?;
-    fs::write(dir.path().join("lockstore.yaml"), component_yaml(&cluster)?)?;
+    fs::write(dir.path().join("lockstore.yaml"), crate::dapr_sidecars::component_with_sentinel(&cluster)?)?;
     let [grpc, http] = [free_port()?.to_string(), free_port()?.to_string()];
     let mut command = daprd.command();
     // Use the default app id, which the nodes also assume when an application connects without a sidecar and does not

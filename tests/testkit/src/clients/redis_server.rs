@@ -1,7 +1,7 @@
 //! A private redis-server instance that runs on loopback in a temporary directory and is killed on drop.
 
 use std::fs::File;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 use tempfile::TempDir;
@@ -13,9 +13,10 @@ use crate::cluster::{CLUSTER_TIMEOUT, eventually, free_port};
 /// Maximum number of start attempts. A start fails if another process takes the port first.
 const START_ATTEMPTS_MAX: usize = 5;
 
-/// A running server with persistence disabled.
+/// A running server, without persistence unless its config file enables the append-only file.
 #[derive(Debug)]
 pub struct RedisServer {
+    command: Command,
     child: Child,
     port: u16,
     dir: TempDir,
@@ -31,13 +32,8 @@ impl RedisServer {
     pub async fn start_with(server: &Launcher, config: &str, flags: &[&str]) -> Result<Self> {
         for _ in 0..START_ATTEMPTS_MAX {
             let mut started = Self::spawn(server, config, flags)?;
-            let address = started.address();
-            let responds_to_ping = || async {
-                let mut connection = RespConnection::connect(&address).await.ok()?;
-                (connection.call(&["PING"]).await.ok()? == b"+PONG\r\n").then_some(())
-            };
             let has_exited = started.child.try_wait()?.is_some();
-            if !has_exited && eventually(CLUSTER_TIMEOUT, "redis-server answers", responds_to_ping).await.is_ok() {
+            if !has_exited && started.wait_until_ready().await.is_ok() {
                 return Ok(started);
             }
             if started.child.try_wait()?.is_none() {
@@ -45,6 +41,22 @@ impl RedisServer {
             }
         }
         bail!("redis-server ended {START_ATTEMPTS_MAX} times at once")
+    }
+
+    /// Kills the server, and starts it again with the same port and files.
+    pub async fn restart(&mut self) -> Result<()> {
+        self.child.kill()?;
+        self.child.wait()?;
+        self.child = self.command.spawn().context("redis-server does not start")?;
+        self.wait_until_ready().await.with_context(|| self.log_text())
+    }
+
+    async fn wait_until_ready(&self) -> Result<()> {
+        let responds_to_ping = || async {
+            let mut connection = RespConnection::connect(&self.address()).await.ok()?;
+            (connection.call(&["PING"]).await.ok()? == b"+PONG\r\n").then_some(())
+        };
+        eventually(CLUSTER_TIMEOUT, "redis-server answers", responds_to_ping).await
     }
 
     fn spawn(server: &Launcher, config: &str, flags: &[&str]) -> Result<Self> {
@@ -59,7 +71,7 @@ impl RedisServer {
         command.arg("--dir").arg(dir.path()).args(flags);
         command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
         let child = command.spawn().context("redis-server does not start")?;
-        Ok(Self { child, port, dir })
+        Ok(Self { command, child, port, dir })
     }
 
     #[must_use]

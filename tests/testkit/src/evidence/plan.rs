@@ -43,6 +43,8 @@ const SEEDS_PER_SLICE: u64 = 10;
 /// Number of slices into which the short chaos runs are divided.
 const CHAOS_SLICE_COUNT: u64 = 100;
 const CHAOS_RUNS_PER_SLICE: u64 = 4;
+const MOVE_SEQUENCE_COUNT: usize = 300;
+const SEQUENCES_PER_SLICE: usize = 50;
 const PATCHES_PER_SLICE: usize = 2;
 /// The most slices of one tier that a scheduled run executes.
 const SLICES_PER_RUN: usize = 10;
@@ -62,6 +64,7 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         ignored_tests_tier("sim-cases", "sim"),
         ignored_tests_tier("libraries", "interop"),
         ignored_tests_tier("runbooks", "manual"),
+        moves_tier(),
         zoo_tier()?,
         fence_tier(),
         released_tier(),
@@ -185,6 +188,15 @@ fn fuzz_tier() -> LongTier {
 /// Returns a slice that builds the product, and runs a script with the slice's name as its argument.
 fn script_slice(tier: &str, script: &'static str, name: &str) -> Slice {
     new_slice(tier, name, vec![build_step("--bin leasehold"), SliceStep::Script(script, split_args(name))])
+}
+
+fn moves_tier() -> LongTier {
+    let slices = (0..MOVE_SEQUENCE_COUNT).step_by(SEQUENCES_PER_SLICE).map(|first| {
+        let seeds = format!("--config env.LEASEHOLD_MOVE_SEEDS='{first}..{}'", first + SEQUENCES_PER_SLICE);
+        let run = format!("test --locked --workspace {seeds} --test interop careless_operator -- --nocapture");
+        new_slice("moves", &format!("seed-{first}"), vec![SliceStep::Cargo(split_args(&run))])
+    });
+    LongTier { name: "moves", slices: slices.collect() }
 }
 
 fn zoo_tier() -> Result<LongTier> {

@@ -1,4 +1,4 @@
-//! Checks the output of the `move` programs in `tests/programs`.
+//! Checks the output of the `move` programs in `tests/programs`, and of [`super::application`].
 //!
 //! A line is either `lost …`, or `hold LOCK START END TOKEN` with `CLOCK_MONOTONIC` nanoseconds. A hold ends before its
 //! release is sent, or when its TTL ends. The token is 0 for a lock without a counter.

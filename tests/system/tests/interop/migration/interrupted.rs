@@ -59,6 +59,8 @@ impl Servers {
     fn start_copy(&self, direction: &str, prefix: &str, [redis, node]: &[String; 2]) -> Result<Program> {
         let mut command = Command::new(leasehold_binary()?);
         command.args(["redis", direction, &format!("{prefix}*"), "--no-counters", "--lock-user", "locks"]);
+        // The cluster still has the locks of the earlier rounds.
+        command.arg("--allow-unmatched");
         command.args(["--redis", redis, "--cluster", node, "--endpoints", &self.cluster.endpoints().join(",")]);
         Program::start(direction, command)
     }
@@ -76,13 +78,12 @@ impl Servers {
         let copy = self.start_copy(direction, prefix, &addresses)?;
         let has_first_lock = || async {
             let key = format!("{prefix}1");
-            let mut target = RespConnection::connect(&match direction {
-                "import" => self.cluster.node(leader).redis_address(),
-                _ => self.redis.address(),
-            })
-            .await
-            .ok()?;
-            (target.call(&["EXISTS", &key]).await.ok()? == b":1\r\n").then_some(())
+            if direction == "import" {
+                // The Redis port may be closed.
+                return (!self.client.get(&key).await.ok()?.holders.is_empty()).then_some(());
+            }
+            let mut redis = RespConnection::connect(&self.redis.address()).await.ok()?;
+            (redis.call(&["EXISTS", &key]).await.ok()? == b":1\r\n").then_some(())
         };
         eventually(WORKLOAD_TIMEOUT, "the copy starts", has_first_lock).await.with_context(|| copy.diagnostics())?;
         if victim == Victim::Command {

@@ -1,0 +1,48 @@
+//! The part of `cluster status` about namespaces that are closed to Redis clients.
+
+use leasehold_cli::output::sanitize;
+use leasehold_client::{ClientOptions, OwningSide, StatusResponse, redis_moves};
+use serde::Serialize;
+
+/// The format level from which a namespace can be closed.
+const LEVEL_MIN: u32 = 7;
+
+#[derive(Debug, Serialize)]
+pub(super) struct ClosedNamespace {
+    namespace: String,
+    /// `None` if it is closed to all Redis users.
+    user: Option<String>,
+    owner: &'static str,
+    reason: String,
+}
+
+impl ClosedNamespace {
+    /// Reads the state of one node, because the status must also work without a quorum. Returns `None` if that fails,
+    /// or if the client lacks a token and therefore got a reduced status.
+    pub(super) async fn list(options: &ClientOptions, status: &StatusResponse) -> Option<Vec<Self>> {
+        if status.level < LEVEL_MIN {
+            return (status.level > 0).then(Vec::new);
+        }
+        // The status shows which nodes respond.
+        let is_down = |address: &String| status.nodes.iter().any(|node| !node.up && node.address == *address);
+        let mut options = options.clone();
+        options.endpoints.sort_by_key(is_down);
+        let closed = redis_moves(&options, true).await.ok()?.moves.into_iter().filter(|record| record.closed);
+        let closed = closed.map(|record| Self {
+            owner: match record.owner() {
+                OwningSide::Unspecified => "unknown",
+                OwningSide::Redis => "redis",
+                OwningSide::Cluster => "cluster",
+            },
+            namespace: record.namespace,
+            user: Some(record.user).filter(|user| !user.is_empty()),
+            reason: record.closed_reason,
+        });
+        Some(closed.collect())
+    }
+
+    pub(super) fn describe(&self) -> String {
+        let scope = self.user.as_ref().map(|user| format!("for the user {user:?}, ")).unwrap_or_default();
+        sanitize(&format!("{scope}{}", self.reason))
+    }
+}

@@ -1,0 +1,288 @@
+//! `leasehold redis prepare` and `move`.
+//!
+//! Once a namespace is prepared, these hold after every step, so a crash leaves at most one side open:
+//!
+//! - The cluster is open only while the record names it as the owner, and Redis was closed before that was stored.
+//! - Redis is opened only after the record names it as the owner, which closes the cluster.
+//! - The record changes its owner only after a verified copy from a closed source.
+//!
+//! A move to the side that owns the locks copies nothing. It reopens that side, and thereby abandons an interrupted move.
+
+mod checks;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, Format};
+use leasehold_client::clock::Clock;
+use leasehold_platform::random;
+use rand::Rng;
+
+use crate::args::MoveArgs;
+use crate::copier::{Copier, Procedure};
+use crate::plan::Plan;
+use crate::record::{LEVEL_NEEDED, PreparedRedis, Record};
+use crate::redis_group::{RedisGroup, list_replicas};
+use crate::rehearsal::Rehearsal;
+use crate::report::{self, Progress};
+use crate::selection::matches_any;
+use crate::snapshot::Snapshot;
+use crate::{Side, rejected, with_advice};
+
+struct Mover<'a> {
+    copier: Copier<'a>,
+    /// `None` if the operator closes and opens Redis.
+    group: Option<RedisGroup>,
+    /// The record as this command found it.
+    found: Record,
+    redis: PreparedRedis,
+    /// The time that connecting took.
+    setup: Duration,
+}
+
+pub(super) async fn prepare(args: &MoveArgs) -> Result<(), Failure> {
+    let (to, from) = (args.to, args.to.other());
+    let mut mover = Mover::connect(args, args.copy.force).await?;
+    mover.check_can_prepare()?;
+    mover.check_not_closed_by_other().await?;
+    let Rehearsal { mut plan, target, duration } = mover.rehearse().await?;
+    mover.check_target_is_unused(&mut plan, &target);
+    if plan.problems.is_empty() && !args.copy.dry_run {
+        mover.check_can_save().await?;
+        mover.add_patterns();
+        mover.claim(from, to == Side::Cluster || mover.found.is_closed).await?;
+        if to == Side::Redis {
+            mover.close_redis().await?;
+        }
+    }
+    report::print(&args.copy, to, &plan, Progress::Predicted, duration)?;
+    if mover.was_closed(from) {
+        output::print_notice("leasehold: a move is incomplete, and both sides are closed: run `leasehold redis move`");
+    } else if !args.copy.dry_run {
+        mover.print_state(from);
+    }
+    Ok(())
+}
+
+pub(super) async fn move_locks(args: &MoveArgs) -> Result<(), Failure> {
+    let (to, from) = (args.to, args.to.other());
+    let mut mover = Mover::connect(args, false).await?;
+    let owner = mover.check_prepared()?;
+    mover.check_not_closed_by_other().await?;
+    if args.copy.dry_run && owner == to {
+        return report::print(&args.copy, to, &Plan::default(), Progress::Unnecessary, Duration::ZERO);
+    }
+    if !args.copy.dry_run {
+        mover.claim(owner, mover.found.is_closed).await?;
+    }
+    if owner == to {
+        mover.open(to).await?;
+        report::print(&args.copy, to, &Plan::default(), Progress::Unnecessary, Duration::ZERO)?;
+        mover.print_state(to);
+        return Ok(());
+    }
+    if to == Side::Redis {
+        mover.check_redis_is_closed().await?;
+    }
+    // If the source is closed, the application is already waiting, and a rehearsal would only lengthen the pause.
+    let is_paused = mover.was_closed(from) || (from == Side::Redis && args.copy.cut_manually);
+    let mut target = None;
+    if !is_paused || args.copy.dry_run {
+        let mut rehearsal = mover.rehearse().await?;
+        mover.check_lock_user_is_in_use(&mut rehearsal.plan);
+        if args.copy.dry_run || !rehearsal.plan.problems.is_empty() {
+            return report::print(&args.copy, to, &rehearsal.plan, Progress::Predicted, rehearsal.duration);
+        }
+        mover.check_can_save().await?;
+        target = Some(rehearsal.target);
+    }
+    let Err(failure) = Box::pin(mover.transfer(target)).await else {
+        mover.print_state(to);
+        return Ok(());
+    };
+    // A rejection will recur, so the application must not wait for another attempt.
+    let is_abandoned = failure.exit == Exit::Rejected && !is_paused && mover.abandon().await.is_ok();
+    Err(if is_abandoned {
+        with_advice(failure, format!("the move was abandoned: {}", mover.describe_state(from)))
+    } else {
+        incomplete(failure, args)
+    })
+}
+
+pub(super) fn incomplete(failure: Failure, args: &MoveArgs) -> Failure {
+    let advice = "the move is incomplete, and both sides may be closed: run the same command again, or return with";
+    Failure { outcome_unknown: true, ..with_advice(failure, format!("{advice} --to {}", args.to.other().flag_value())) }
+}
+
+impl<'a> Mover<'a> {
+    /// Unless `forgets_skipped` is set, later commands look for an unreachable server again.
+    async fn connect(args: &'a MoveArgs, forgets_skipped: bool) -> Result<Self, Failure> {
+        let (clock, MoveArgs { to, copy: args }) = (Clock::system(), args);
+        let start = clock.now();
+        let url = args.redis_server()?.url;
+        let lock_user = args.lock_user.as_deref().filter(|_| !args.cut_manually);
+        if !args.cut_manually && lock_user.is_none_or(|user| user == url.user.as_deref().unwrap_or("default")) {
+            return Err(Failure::usage(
+                "--lock-user must name the Redis user of the lock connections, and differ from the user in --redis: \
+                 a move closes Redis by disabling it",
+            ));
+        }
+        let mut copier = Copier::connect(args, *to, Procedure::Prepared).await?;
+        let Some(record) = &mut copier.record else {
+            return Err(rejected(format!(
+                "a move needs format level {LEVEL_NEEDED}, at which the cluster can close a namespace: upgrade all \
+                 nodes, and run `leasehold cluster raise-level`"
+            )));
+        };
+        let mut found = record.clone();
+        if args.allow_other_clients {
+            let is_other_user = found.details.redis.as_ref().is_some_and(|it| it.lock_user != args.lock_user);
+            // That record belongs to another application, which has the whole namespace.
+            if is_other_user && found.user.is_empty() && !found.is_closed {
+                (*record, found) = (Record { version: found.version, ..Record::default() }, Record::default());
+            }
+            record.narrow_to(&copier.node_user);
+        }
+        let id = found.details.redis.as_ref().map_or_else(|| random::rng().random(), |redis| redis.id);
+        let (servers, database) = (BTreeSet::from([url.address]), url.database);
+        let mut redis = PreparedRedis { id, servers, database, lock_user: args.lock_user.clone() };
+        let mut group = None;
+        if let Some(user) = lock_user {
+            // The primary may have a new address, so that only its replicas identify it.
+            redis.servers.extend(list_replicas(&mut copier.redis).await?);
+            let known = found.details.redis.iter().filter(|it| it.is_same_as(&redis)).flat_map(|it| it.servers.clone());
+            let known = known.collect();
+            // A server that is down does no harm while Redis stays the owner.
+            let stays_on_redis = *to == Side::Redis && found.owner == Some(Side::Redis);
+            let mut connected =
+                RedisGroup::connect(&mut copier.redis, user, &known, args.force || stays_on_redis).await?;
+            // Closing is right for any server.
+            if (*to, found.owner) != (Side::Cluster, Some(Side::Cluster)) {
+                connected.ensure_one_primary().await?;
+            }
+            redis.servers.extend(connected.replica_addresses().chain(known.into_iter().filter(|_| !forgets_skipped)));
+            group = Some(connected);
+        }
+        Ok(Self { copier, group, found, redis, setup: clock.now().since(start) })
+    }
+
+    /// Returns whether this command found a side closed.
+    fn was_closed(&self, side: Side) -> bool {
+        if side == Side::Cluster { self.found.is_closed } else { self.is_redis_open() == Some(false) }
+    }
+
+    /// Returns `None` if the operator closes and opens Redis.
+    fn is_redis_open(&self) -> Option<bool> {
+        self.group.as_ref().and(self.copier.lock_user.as_ref()).map(|user| user.is_enabled)
+    }
+
+    async fn check_can_save(&mut self) -> Result<(), Failure> {
+        let Some(group) = &mut self.group else { return Ok(()) };
+        group.check_can_save(&mut self.copier.redis).await
+    }
+
+    /// The target is closed, so a lock there is outdated if an earlier command covered its key.
+    fn outdated_keys(&self) -> impl Fn(&[u8]) -> bool + use<> {
+        let (replaces_all, patterns) = (self.copier.args.replace, self.found.details.patterns.clone());
+        move |key| replaces_all || matches_any(&patterns, key)
+    }
+
+    async fn rehearse(&mut self) -> Result<Rehearsal, Failure> {
+        self.copier.probe().await?;
+        let mut rehearsal = self.copier.rehearse(self.setup, &self.outdated_keys()).await?;
+        rehearsal.plan.require_lock(self.copier.args, self.copier.to.other());
+        Ok(rehearsal)
+    }
+
+    fn add_patterns(&mut self) {
+        self.copier.record.iter_mut().for_each(|record| record.add_patterns(&self.copier.selection.patterns));
+    }
+
+    /// Stores the record under a new version, after which no earlier command can change either side.
+    async fn claim(&mut self, owner: Side, is_closed: bool) -> Result<(), Failure> {
+        self.copier.record.iter_mut().for_each(|record| record.details.redis = Some(self.redis.clone()));
+        self.copier.store(owner, is_closed).await?;
+        let Some(group) = &mut self.group else { return Ok(()) };
+        group.evict_earlier_commands(&mut self.copier.redis).await
+    }
+
+    async fn close_redis(&mut self) -> Result<(), Failure> {
+        let Some(group) = &mut self.group else { return Ok(()) };
+        group.close(&mut self.copier.redis, self.redis.id).await
+    }
+
+    /// Opens the side that owns the locks, and makes sure that the other is closed.
+    async fn open(&mut self, owner: Side) -> Result<(), Failure> {
+        if owner == Side::Cluster {
+            self.close_redis().await?;
+            return self.copier.store(owner, false).await;
+        }
+        let Some(group) = &mut self.group else { return Ok(()) };
+        group.open(&mut self.copier.redis).await
+    }
+
+    /// Reopens the source. Storing the record first fails if the owner has changed, even without this command's knowledge.
+    async fn abandon(&mut self) -> Result<(), Failure> {
+        let from = self.copier.to.other();
+        if self.copier.record.as_ref().is_none_or(|record| record.owner != Some(from)) {
+            return Err(rejected("the target may have opened"));
+        }
+        self.copier.store(from, true).await?;
+        self.open(from).await
+    }
+
+    /// `target` is the result of the rehearsal, if there was one.
+    async fn transfer(&mut self, target: Option<Snapshot>) -> Result<(), Failure> {
+        let (to, from, args) = (self.copier.to, self.copier.to.other(), self.copier.args);
+        let start = self.copier.clock.now();
+        match from {
+            Side::Redis => self.close_redis().await?,
+            Side::Cluster => self.copier.store(from, true).await?,
+        }
+        self.copier.probe().await?;
+        let target = match target {
+            Some(target) => target,
+            None => self.copier.read(to).await?,
+        };
+        let source = self.copier.read(from).await?;
+        self.copier.raise_tokens(&source).await?;
+        let mut plan = self.copier.plan(&source, &target, &self.outdated_keys());
+        // Otherwise a rehearsal has found locks, which may have ended since.
+        if from == Side::Redis && args.cut_manually {
+            plan.require_lock(args, from);
+        }
+        if plan.problems.is_empty() {
+            if self.copier.selection.patterns.iter().any(|pattern| !self.found.details.patterns.contains(pattern)) {
+                self.add_patterns();
+                self.copier.store(from, true).await?;
+            }
+            self.copier.write(&plan, &source, &target).await?;
+            if let (Side::Redis, Some(record)) = (from, &mut self.copier.record) {
+                record.set_counters(&self.copier.selection.counters, &source);
+            }
+            self.copier.ensure_unused(from, &source).await?;
+            self.copier.store(to, to == Side::Redis).await?;
+            if to == Side::Redis {
+                self.open(to).await?;
+            }
+        }
+        report::print(args, to, &plan, Progress::Copied, self.copier.clock.now().since(start))
+    }
+
+    fn describe_state(&self, owner: Side) -> String {
+        match (&self.group, owner) {
+            (None, Side::Redis) => {
+                "Redis owns the locks, and the cluster is closed: let the lock clients use Redis".to_owned()
+            }
+            (None, Side::Cluster) => "the cluster owns the locks: keep the lock clients away from Redis".to_owned(),
+            (Some(_), _) => format!("{owner} owns the locks, and {} is closed", owner.other()),
+        }
+    }
+
+    fn print_state(&self, owner: Side) {
+        if self.copier.args.output.output == Format::Table {
+            output::print_output(&self.describe_state(owner));
+        }
+    }
+}
