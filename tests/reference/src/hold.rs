@@ -74,7 +74,14 @@ impl Model {
             (_, true) if acquire.attempt != record.attempt || acquire.wait != Wait::Try => {
                 return self.handle_new_acquire(&newest);
             }
-            _ => return self.acquire(&newest),
+            _ => {
+                // A repeated denial keeps the body, which may have been recorded at a level where its order matters.
+                let repeated = self.acquire(&newest);
+                if let Some(stored) = self.tables.requests.get_mut(&acquire.request) {
+                    stored.body.clone_from(&record.body);
+                }
+                return repeated;
+            }
         };
         let target = &self.tables.waiters[&waiter_id].claim.lease_target;
         if self.level >= LEVEL_LOWERED_LIMITS && matches!(target, LeaseTarget::Hold { ttl_ms: old } if *old == ttl_ms) {
