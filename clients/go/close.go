@@ -14,7 +14,8 @@ import (
 // releases started by [Lock.ReleaseInBackground]. Waits end with [ErrClosed], and the contexts' cause is [ErrReleased].
 //
 // Work gets the same time to stop as after a loss (see [Lock.Context]): Close waits that long for the release of each lock whose context
-// is in use. A callback of [Locks.Do] or [Locks.Elect] that needs longer keeps its lock until it returns, and Close returns an error.
+// is in use. A callback of [Locks.Do] or [Locks.Elect] that needs longer keeps its lock until it returns. Any other such lock is left
+// to expire. In both cases, Close returns an error. Inside a callback, Close therefore waits for itself: return first, and close afterward.
 //
 // If a release is not confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has
 // released all its locks with [Lock.Release] may exit without calling Close.
@@ -55,7 +56,12 @@ func (l *Locks) close(waitsForWork bool) (err error) {
 	}
 	for _, c := range inUse {
 		c.hold.WaitUntilDone(context.Background(), c.hold.StopMargin()-time.Since(stoppedAt))
-		releaseUnlessRunning(c)
+		if c.workCount.Load() == 0 && c.isContextOut.Load() && c.hold.LetExpire() {
+			err = fmt.Errorf("leasehold: the work under %s may not have stopped: the lock is left to expire; call Release before Close",
+				strings.Join(c.hold.Names, ", "))
+		} else {
+			releaseUnlessRunning(c)
+		}
 	}
 	deadline := time.Now().Add(selection.ReleaseWait)
 	for _, h := range released {

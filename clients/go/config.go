@@ -34,7 +34,8 @@ type Config struct {
 	Owner string
 	// TTL is how long locks stay held after a crash. The default is 30 s. See [TTL].
 	TTL time.Duration
-	// Logger receives messages about lost locks, leadership changes and failed requests. If it is nil, nothing is logged.
+	// Logger receives messages about lost locks, leadership changes, failed requests, and waits for a lock that this client holds. If it
+	// is nil, nothing is logged.
 	Logger *slog.Logger
 	// OnLock, if set, is called once when an acquire ends and once when a held lock ends. Re-entries are not reported. The calls are made
 	// in order on a separate goroutine, so a hook that blocks or panics does not affect any lock. If 16,384 reports are pending, further

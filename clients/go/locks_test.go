@@ -87,7 +87,7 @@ func TestWaitForLockOfOuterContextIsDeadlock(t *testing.T) {
 	inner, err := locks.Acquire(acquire(t, locks, "orders").Context(), "stock")
 	must(t, err)
 	wantError(t, errorOf(locks.Acquire(inner.Context(), "orders")), ErrDeadlock)
-	for _, want := range []Outcome{OutcomeAcquired, OutcomeAcquired, OutcomeFailed} {
+	for _, want := range []Outcome{OutcomeAcquired, OutcomeAcquired, OutcomeBusy} {
 		wantEqual(t, receive(t, "a report", outcomes), want)
 	}
 }

@@ -27,7 +27,7 @@ type Outcome string
 // An acquire ends with one of the first four outcomes, and a held lock with one of the last two.
 const (
 	OutcomeAcquired  Outcome = "acquired"
-	OutcomeBusy      Outcome = "busy"      // ErrHeld
+	OutcomeBusy      Outcome = "busy"      // ErrHeld or ErrDeadlock
 	OutcomeCancelled Outcome = "cancelled" // the context ended, or the client was closed
 	OutcomeFailed    Outcome = "failed"    // any other error
 	OutcomeReleased  Outcome = "released"
@@ -117,7 +117,7 @@ func (l *Locks) reportFailure(spec *acquireSpec, err error) {
 	}
 	outcome := OutcomeFailed
 	switch {
-	case errors.Is(err, ErrHeld):
+	case errors.Is(err, ErrHeld), errors.Is(err, ErrDeadlock):
 		outcome = OutcomeBusy
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded), errors.Is(err, ErrClosed):
 		outcome = OutcomeCancelled

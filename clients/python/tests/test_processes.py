@@ -16,6 +16,30 @@ import atexit
 atexit.register(lambda: FakeLocks().lock("orders").acquire())
 from leasehold_client.testing import FakeLocks
 """
+DAEMONS_PROGRAM = """
+import atexit, threading
+threads, ready = [], threading.Barrier(3)
+atexit.register(lambda: [thread.join() for thread in threads])
+from leasehold_client.testing import FakeLocks
+locks = FakeLocks()
+
+def watch():
+    with locks.watch("other") as events:
+        ready.wait()
+        list(events)
+
+def work():
+    with locks.lock("orders") as lock:
+        ready.wait()
+        lock.lost.wait()
+        print("stopped")
+    print("complete")
+
+threads += [threading.Thread(target=target, daemon=True) for target in (watch, work)]
+for thread in threads:
+    thread.start()
+ready.wait()
+"""
 FIRST_ACQUIRE_PROGRAM = """
 import sys
 from leasehold_client import Locks
@@ -53,6 +77,10 @@ class SuspendAndExitTest(unittest.TestCase):
         threading.Thread(target=send_sigint).start()
         self.assertRaises(KeyboardInterrupt, self.locks.lock("orders").acquire)
         wait_until(lambda: not self.locks.get("orders").waiter_count)
+
+    def test_exit_silently_ends_daemon_threads_that_watch_or_work(self):
+        result = run_program(DAEMONS_PROGRAM)
+        self.assertEqual((result.stdout, result.stderr), ("stopped\n", ""))
 
     def test_acquire_after_the_exit_handler_is_rejected(self):
         self.assertIn("atexit handlers that need a lock after importing leasehold_client", run_program(LATE_ACQUIRE_PROGRAM).stderr)

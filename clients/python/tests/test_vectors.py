@@ -28,6 +28,8 @@ class VectorRunner:
             return self.expect_state(args)
         assert not self.unchecked, f"unexpected requests: {self.unchecked}"
         getattr(self, {"clock": "advance_clock", "answers": "respond", "linger": "set_long_poll"}.get(kind, kind))(args)
+        if kind == "clock" and args.get("unpolled"):
+            return None
         while request := self.machine.next_request(self.clock.now()):
             self.unchecked.append(request)
 
@@ -63,6 +65,8 @@ class VectorRunner:
     def advance_clock(self, args):
         self.monotonic += args["monotonic_ms"]
         self.wall += args["wall_ms"]
+        if args.get("paused"):
+            self.machine.on_pause(self.clock.now())
 
     def set_long_poll(self, args):
         self.machine.may_long_poll = args

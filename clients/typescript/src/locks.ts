@@ -159,7 +159,7 @@ export class Locks extends BaseLocker implements LockClient {
 
   async close(): Promise<void> {
     await this.#releases.flush();
-    this.#components?.transport.disconnect();
+    this.#components?.transport.close();
   }
 
   /** Calls {@link close} at the end of an `await using` block. */

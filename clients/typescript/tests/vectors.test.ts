@@ -13,7 +13,7 @@ interface Steps {
   start: { nodes: number; ttl_ms: number; wait: boolean; timeout_ms: number | null; locks: unknown[]; delay_ms?: number };
   sends: { path: string; body: Record<string, unknown> };
   answers: { send?: number; failed?: string; status?: number; body?: unknown };
-  clock: { monotonic_ms: number; wall_ms: number };
+  clock: { monotonic_ms: number; wall_ms: number; paused?: boolean; unpolled?: boolean };
   linger: boolean;
   delay_ms: number;
   release: object;
@@ -48,6 +48,7 @@ class VectorRunner {
       if (step.linger !== undefined) this.#hold.mayLongPoll = step.linger;
       if (step.release) this.#hold.release(this.#clock.now());
       if (step.clock) this.#advance(step.clock);
+      if (step.clock?.unpolled) return;
       const now = this.#clock.now();
       for (let send = this.#hold.next(now); send; send = this.#hold.next(now)) this.unmatched.push(send);
     }
@@ -84,6 +85,7 @@ class VectorRunner {
     this.#reading.monotonic += by.monotonic_ms;
     this.#reading.wall += by.wall_ms;
     const now = this.#clock.now();
+    if (by.paused) this.#hold.onPause(now);
     if (now >= this.#deadline) this.#hold.timeOut(now);
   }
 

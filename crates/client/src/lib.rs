@@ -44,7 +44,7 @@
 //! - **Unit tests without a cluster:** [`Fake`].
 //! - **Encryption:** [`ClientOptions::with_secret_file`] or [`ClientOptions::with_authority_file`].
 //! - **Authentication:** [`ClientOptions::with_token_file`].
-//! - **Graceful shutdown:** [`Client::shutdown`] signals the work to stop, and then releases all locks.
+//! - **Graceful shutdown:** [`Client::shutdown`] signals the work to stop, and releases the locks whose work has.
 //! - **Low-level calls by token or id:** [`Client::raw`], [`Client::release`], [`Client::renew`] and the like.
 //!
 //! # What to know
@@ -85,7 +85,7 @@ mod types;
 
 pub use actor::Actor;
 pub use api::access::{access, change_access, principal_locks};
-pub use api::activity::{top, tracked_locks};
+pub use api::activity::{latency, top, tracked_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{
@@ -120,13 +120,13 @@ pub use leasehold_proto::v1::setting::Kind as SettingKind;
 /// Protobuf messages about locks, sessions and the cluster, which the client returns unchanged.
 pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
-    GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LimitChange,
-    LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListRedisMovesResponse, ListTrackedResponse, LockInfo,
-    LossReason, Mode, NodeHealth, NodeStatus, OwningSide, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase,
-    RedisMove, RedisRejection, RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess,
-    RoundTrip, SessionInfo, SetLimitsResponse, SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse,
-    TrackedLock, TrackedPattern, TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter,
-    WatchEvent,
+    GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, LatencyResponse,
+    LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListRedisMovesResponse, ListTrackedResponse,
+    LockInfo, LossReason, Mode, NodeHealth, NodeLatency, NodeStatus, OwningSide, PrincipalLock, RaiseLevelResponse,
+    RateLimit, RedisDatabase, RedisMove, RedisRejection, RedisRejections, RequireAccess, Reservation, Revision,
+    RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse, SetRedisMoveRequest, Setting,
+    StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern, TrackedPatternStatus, TransferLeaderResponse,
+    UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

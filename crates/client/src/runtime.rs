@@ -51,7 +51,7 @@ impl Spawner {
 }
 
 /// Identifies a spawned task, or the thread that runs `block_on`.
-#[derive(Debug, Clone, Copy, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum TaskId {
     Spawned(tokio::task::Id),
     Thread(std::thread::ThreadId),

@@ -1,7 +1,7 @@
 """A proxy in front of one node, which records requests and injects faults.
 
 It parses plaintext HTTP and WebSocket, and forwards them over TLS if the node requires that. A client's TLS or gRPC is relayed as bytes,
-and then only `delay_s`, `hung`, `Connection.is_hung`, `drops_responses` and `cut` apply to them.
+and then only `delay_s`, `hung`, `Connection.is_hung`, `drops_responses`, `responses_allowed` and `cut` apply to them.
 """
 
 from __future__ import annotations
@@ -78,6 +78,9 @@ class Proxy:
         self.delay_s = 0.0
         self.hung = False
         self.drops_responses = False
+        # While it is clear, responses are withheld.
+        self.responses_allowed = asyncio.Event()
+        self.responses_allowed.set()
         self.drops_releases = False
         self.drops_pings = False
         self.intercept: Callable[[Request], Reply | None] = lambda request: None
@@ -165,6 +168,7 @@ class Proxy:
             writer.close()
 
     async def _send(self, connection: Connection, data: bytes) -> None:
+        await self.responses_allowed.wait()
         if self.delay_s:
             await asyncio.sleep(self.delay_s)
         if self.splits_writes:

@@ -11,13 +11,16 @@ from . import (
     credentials,
     endings,
     errors,
+    exits,
     failover,
     fallback,
+    fleet,
     gateways,
     handover,
     leader,
     liveness,
     load,
+    pauses,
     policies,
     restarts,
     waits,
@@ -26,7 +29,9 @@ from . import (
 
 MODULES = (
     errors,
+    pauses,
     endings,
+    exits,
     watches,
     liveness,
     policies,
@@ -46,5 +51,6 @@ MODULES = (
     compatibility,
     restarts,
     crowd,
+    fleet,
 )
 SCENARIOS = [scenario for module in MODULES for scenario in module.SCENARIOS]

@@ -1,4 +1,4 @@
-"""The life of a lock. Each scenario runs against a node and against the client's fake. endings.py has those that need a fault."""
+"""The life of a lock. Each scenario runs against a node and against the client's fake. endings.py, exits.py and pauses.py have the rest."""
 
 from __future__ import annotations
 
@@ -92,9 +92,10 @@ async def close_while_work_runs(world: World) -> None:
 async def work_outlasts_close(world: World) -> None:
     work = await world.locks.run(world.lock)
     await world.locks.close()
-    await world.require_holders(*[] if world.language in differences.RELEASE_WORK_AFTER_GRACE else [work])
+    await world.require_holders(work)
     work.send("finish", "return")
-    await world.other.until(world.lock, is_free=True)
+    if world.language not in differences.EXPIRE_WORK_AFTER_CLOSE:
+        await world.other.until(world.lock, is_free=True)
 
 
 @contract()
@@ -284,6 +285,16 @@ async def reentry_with_longer_min_hold(world: World) -> None:
     await world.require_holders()
 
 
+@contract(without(differences.REENTER_ONE_LOCK))
+async def deadlock_is_reported_as_busy(world: World) -> None:
+    locks = await world.client(hook="log")
+    await locks.acquire([(world.lock, "shared")], task="a")
+    await locks.start(world.lock, task="a").expect("deadlock", "error")
+    await locks.close()
+    reports = locks.host.events[f"{locks.name}-reports"]
+    require("failed" not in {reports.get_nowait()[0] for _ in range(reports.qsize())}, "a deadlock was reported as a failure")
+
+
 @contract(without(differences.NO_DEADLOCK_DETECTION))
 async def deadlock(world: World) -> None:
     second = world.trial.unique("second")
@@ -300,19 +311,20 @@ async def deadlock(world: World) -> None:
 
 @contract()
 async def invalid_requests(world: World) -> None:
-    """The fake has the default limits of a node."""
+    """The node has the default limits, and the fake the widest."""
+    ttl_max, delay_max = (30 * 24 * HOUR_MS, HOUR_MS) if world.is_fake else (24 * HOUR_MS, 60_000)
     lock, names = world.lock, [f"{world.lock}/{number}" for number in range(65)]
     longest = lock + "ü" * 200 + "x" * (112 - len(lock))
     invalid: list[tuple[Locks, dict[str, Any]]] = [
         *((locks, {}) for locks in (lock + "\n", lock + "\x7f", longest + "x", [lock, lock], names, [(lock, "3/2")], [(lock, "0/2")])),
-        *((lock, {name: value}) for name, value in [("metadata", "ü" * 513), ("value", "ü" * 2049), ("lock_delay", 60_001)]),
-        *((lock, {name: value}) for name, value in [("min_hold", 25 * HOUR_MS), ("ttl_ms", 25 * HOUR_MS), ("ttl_ms", 99)]),
+        *((lock, {name: value}) for name, value in [("metadata", "ü" * 513), ("value", "ü" * 2049), ("lock_delay", delay_max + 1)]),
+        *((lock, {name: value}) for name, value in [("min_hold", ttl_max + 1000), ("ttl_ms", ttl_max + 1000), ("ttl_ms", 99)]),
     ]
     for locks, options in invalid:
         await world.locks.start(locks, **options).expect("rejected", "error")
     await world.locks.command("get", lock + "\n").expect("rejected", "error")
     await world.locks.acquire(names[:64])
-    await world.locks.acquire(longest, metadata="ü" * 512, value="ü" * 2048, lock_delay=60_000)
+    await world.locks.acquire(longest, metadata="ü" * 512, value="ü" * 2048, lock_delay=delay_max, min_hold=ttl_max)
     if not (world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER):
         await (await world.client(owner_bytes=257)).start(lock).expect("rejected", "error", containing="owner")
         await (await world.client(owner_bytes=256)).cycle(lock)

@@ -4,10 +4,12 @@ from harness.trial import ALL_APIS
 
 # `close` only waits for pending releases and reports. Locks, waits and watches continue.
 STAY_USABLE_AFTER_CLOSE = ("python", "asyncio", "typescript")
-# A guard has no callback whose end the client could wait for, so `shutdown` releases it after a grace period.
-RELEASE_WORK_AFTER_GRACE = ("rust",)
+# Work that outlasts `close` does not release its lock when it ends, because the client is gone by then. The lock expires.
+EXPIRE_WORK_AFTER_CLOSE = ("rust",)
 # They run no code at exit, or none that can wait for a response, so the lock expires.
 KEEP_LOCKS_AT_EXIT = ("go", "rust", "typescript")
+# A lock or a wait is pending work for the event loop, so the process keeps running after the end of its main module.
+OUTLIVE_MAIN = ("typescript",)
 # The release returns normally and logs a warning. It is retried in the background, as in the other clients.
 HIDE_UNCONFIRMED_RELEASE = ("python", "asyncio", "typescript", "java")
 # A denied try-lock returns `null`, as in `navigator.locks`, so it has no message.
@@ -24,8 +26,8 @@ NO_DEADLOCK_DETECTION = ("go",)
 NO_ACTOR_NAMES = ("go", "python", "asyncio", "rust")
 # Their minimum hold is always the cluster's.
 NO_AT_LEAST = ("java", "rust")
-# A reentrant lock has one name, and is exclusive.
-REENTER_ONE_LOCK = ("java", "rust")
+# A reentrant lock has one name, and is exclusive, so no call can ask for a part of it or for more.
+REENTER_ONE_LOCK = ("rust",)
 # A reentrant lock has no options, such as a minimum hold.
 NO_REENTRANT_OPTIONS = ("rust",)
 

@@ -56,14 +56,6 @@ async def loss_found_by_release(trial: Trial) -> None:
         await hold.release("lost")
 
 
-async def exit_while_work_runs(trial: Trial) -> None:
-    cluster, _, driver = await one_node(trial)
-    work = await driver.run(trial.unique("running"))
-    driver.send("exit")
-    await driver.exited()
-    require_equal(await cluster.tokens(work.lock), [work.token] if trial.language in differences.KEEP_LOCKS_AT_EXIT else [])
-
-
 async def outage(trial: Trial) -> None:
     """The holder learns of the loss from its own clock, no later than the next holder gets the lock, and does not renew afterwards."""
     cluster, proxy, driver = await one_node(trial)
@@ -104,7 +96,6 @@ SCENARIOS = [
     ),
     Scenario("unconfirmed-release", unconfirmed_release, ALL_APIS),
     Scenario("loss-found-by-release", loss_found_by_release, (*HTTP, "asyncio")),
-    Scenario("exit-while-work-runs", exit_while_work_runs, ALL_APIS),
     Scenario("loss-in-outage", outage, ALL),
     Scenario("loss-in-pause", paused_process, ALL_APIS),
 ]

@@ -1,7 +1,8 @@
-"""A wait limit applies to queueing, not to the first attempt."""
+"""A wait limit applies to queueing, not to the first attempt. A wait for the process's own lock is logged."""
 
 from __future__ import annotations
 
+from harness.checks import until
 from harness.trial import ALL_APIS, Scenario, Trial
 
 from .steps import one_node
@@ -31,4 +32,22 @@ async def longest_wait(trial: Trial) -> None:
     await second.held()
 
 
-SCENARIOS = [Scenario("short-wait", short_wait, ALL_APIS), Scenario("longest-wait", longest_wait, ALL_APIS)]
+async def wait_for_own_lock(trial: Trial) -> None:
+    """The holder is another thread or task, which may be waiting for this one."""
+    _, _, driver = await one_node(trial)
+    hold = await driver.acquire(trial.unique("own"))
+    waiter = driver.start(hold.lock)
+
+    def is_logged() -> bool:
+        return any(" ! " in line and hold.lock in line and "already holds" in line for line in trial.transcript.lines)
+
+    await until("the client logs that it holds the lock", is_logged)
+    await hold.release()
+    await waiter.held()
+
+
+SCENARIOS = [
+    Scenario("short-wait", short_wait, ALL_APIS),
+    Scenario("longest-wait", longest_wait, ALL_APIS),
+    Scenario("wait-for-own-lock", wait_for_own_lock, ALL_APIS),
+]

@@ -95,7 +95,7 @@ func (t *Transport) setAddresses(h *Host, ips []string) {
 			kept = append(kept, a)
 		} else {
 			removed = append(removed, a)
-			a.replaceConnections()
+			a.replaceConnections(false)
 		}
 	}
 	for _, ip := range ips {
@@ -109,9 +109,9 @@ func (t *Transport) setAddresses(h *Host, ips []string) {
 	t.publishRoute()
 }
 
-func (a *Address) replaceConnections() {
+func (a *Address) replaceConnections(keepsHandshake bool) {
 	// Keep a slow upgrade: it carries no calls while the address uses plain HTTP, and it may still succeed.
-	if s := a.socket; s != nil && !(a.isPlain && s.phase == phaseUpgrading) {
+	if s := a.socket; s != nil && !(a.isPlain && s.phase == phaseUpgrading) && !(keepsHandshake && s.phase != phaseOpen) {
 		s.retire()
 	}
 	go a.http.CloseIdleConnections()

@@ -57,15 +57,36 @@ func (t *Transport) Read(ctx context.Context, read Read) error {
 		return ctx.Err()
 	}
 	// The wait for a slot counts only since the last read that a node has served.
-	limited, cancel := context.WithTimeout(ctx, max(startedAt, time.Duration(t.readServedAt.Load()))+selection.Unreachable-t.now())
-	defer cancel()
-	err := r.retry(limited)
-	if err == nil {
-		t.readServedAt.Store(int64(t.now()))
-	} else if err == context.DeadlineExceeded && ctx.Err() == nil {
-		return &ReadError{Failure: r.worstFailure}
+	deadline := max(startedAt, time.Duration(t.readServedAt.Load())) + selection.Unreachable
+	for pauseCount := 0; ; pauseCount++ {
+		dueAt := max(deadline, t.now())
+		limited, cancel := context.WithTimeout(ctx, deadline-t.now())
+		err := r.retry(limited)
+		cancel()
+		switch {
+		case err == nil:
+			t.readServedAt.Store(int64(t.now()))
+			t.readFailure.Store(nil)
+			return nil
+		case err != context.DeadlineExceeded || ctx.Err() != nil:
+			return err
+		case t.now() > dueAt+selection.Pause && pauseCount < selection.PausesMax: // the deadline fell into a pause of this process
+			deadline = t.now() + selection.TryLock
+		default:
+			return &ReadError{Failure: r.failureToReport()}
+		}
 	}
-	return err
+}
+
+// failureToReport returns the cause of a timeout. A read that has only waited for a slot reports what delayed the others.
+func (r *reader) failureToReport() Failure {
+	if r.worstFailure.Message != "" {
+		return r.worstFailure
+	}
+	if other := r.readFailure.Load(); other != nil {
+		return *other
+	}
+	return Failure{}
 }
 
 // reader is the state of one read.
@@ -85,6 +106,9 @@ func (r *reader) retry(ctx context.Context) error {
 	for delay := readRetryDelayMin; ; delay = min(2*delay, readRetryDelayMax) {
 		Sleep(ctx, r.Route().NotBefore-r.now())
 		isDone, err := r.runRound(ctx)
+		if failure := r.worstFailure; failure.Message != "" {
+			r.readFailure.Store(&failure)
+		}
 		if r.goneCount > 0 && goneAt.IsZero() {
 			goneAt = time.Now()
 		}
@@ -97,7 +121,7 @@ func (r *reader) retry(ctx context.Context) error {
 			return &ReadError{IsUnsupported: true, Failure: r.worstFailure}
 		case r.goneCount > 0 && (r.failureCount == 0 || time.Since(goneAt) >= selection.GapDelay):
 			return ErrRevisionGone
-		case r.goneCount == 0 && time.Since(startedAt) >= selection.Unreachable:
+		case r.goneCount == 0 && r.read.Wait > 0 && time.Since(startedAt) >= selection.Unreachable:
 			return &ReadError{Failure: r.worstFailure}
 		}
 		Sleep(ctx, delay)

@@ -62,7 +62,8 @@ func (t *Transport) onTimeout(a *Address, since, now time.Duration) {
 
 func (t *Transport) afterFailure(a *Address, reconnect bool) {
 	if reconnect {
-		a.replaceConnections()
+		// A handshake is kept if there is another address: restarting it would add to the load that has made it slow.
+		a.replaceConnections(t.pool.Len() > 1)
 		t.refreshAddresses(a.Host)
 	}
 	t.publishRoute()

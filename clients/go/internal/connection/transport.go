@@ -32,9 +32,10 @@ type Transport struct {
 
 	lifetime     context.Context // canceled by Close
 	cancel       context.CancelFunc
-	readSlots    chan struct{}         // limits reads other than long polls
-	readServedAt atomic.Int64          // when a node last served such a read
-	route        atomic.Pointer[Route] // written only while mu is held
+	readSlots    chan struct{}           // limits reads other than long polls
+	readServedAt atomic.Int64            // when a node last served such a read
+	readFailure  atomic.Pointer[Failure] // of any read since then
+	route        atomic.Pointer[Route]   // written only while mu is held
 
 	mu           sync.Mutex // also guards all hosts, addresses, sockets and calls
 	hosts        []*Host

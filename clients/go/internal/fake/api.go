@@ -14,15 +14,15 @@ import (
 	"unicode"
 )
 
-// The default limits of a real cluster.
+// The widest limits that a cluster can have.
 const (
-	ttlMax           = 24 * time.Hour
+	ttlMax           = 30 * 24 * time.Hour
 	valueBytesMax    = 4096
 	metadataBytesMax = 1024
 	nameBytesMax     = 512
 	ownerBytesMax    = 256
 	locksMax         = 64
-	lockDelayMax     = time.Minute
+	lockDelayMax     = time.Hour
 )
 
 // request has the fields of all calls.

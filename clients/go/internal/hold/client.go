@@ -21,6 +21,7 @@ type Client struct {
 
 	scheduler     scheduler
 	releases      pendingReleases
+	selfWaits     selfWaitCheck
 	startSlots    semaphore // limits the holds awaiting their first response: a larger burst would cause timeouts, and retries
 	longPollSlots semaphore // limits long polls over plain HTTP, where each occupies a connection
 }
@@ -33,7 +34,9 @@ type Errors interface {
 
 // NewClient returns a client without holds.
 func NewClient(transport *connection.Transport, now func() time.Duration, log *slog.Logger, errors Errors) *Client {
-	return &Client{transport: transport, now: now, log: log, errors: errors, scheduler: scheduler{now: now}}
+	c := &Client{transport: transport, now: now, log: log, errors: errors, scheduler: scheduler{now: now}}
+	c.selfWaits.client = c
+	return c
 }
 
 // Start starts a hold that stops waiting at deadline. It returns nil if the client is closed.
@@ -45,7 +48,7 @@ func (c *Client) Start(names []string, params *connection.Params, mayQueue bool,
 	var id [32]byte
 	hex.Encode(id[:], random[:])
 	route := c.transport.Route()
-	h := &Hold{Names: names, client: c, settled: make(chan struct{}), wakeAt: never, timeoutAt: never}
+	h := &Hold{Names: names, client: c, settled: make(chan struct{}), wakeAt: never, timeoutAt: never, createdAt: now}
 	h.doneCond.L = &h.mu
 	h.machine = newStateMachine(string(id[:]), params.Encode(), params.TTL, route.AddressCount, mayQueue, now, deadline)
 	h.machine.notBefore = route.NotBefore

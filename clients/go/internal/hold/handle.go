@@ -145,6 +145,19 @@ func (h *Hold) Abandon() {
 	h.step(h.client.now())
 }
 
+// LetExpire stops renewing the locks without releasing them. It returns false, and does nothing, if they are no longer held.
+func (h *Hold) LetExpire() bool {
+	h.mu.Lock()
+	defer h.unlock()
+	now := h.client.now()
+	if h.checkLoss(now) || h.machine.state != Held {
+		return false
+	}
+	h.machine.terminate(Released, "released", now, false)
+	h.step(now)
+	return true
+}
+
 // WaitUntilDone blocks until the hold sends no more requests. It returns false if the timeout elapses or ctx is done first.
 func (h *Hold) WaitUntilDone(ctx context.Context, timeout time.Duration) bool {
 	if ctx.Done() != nil {

@@ -7,6 +7,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"leasehold/internal/connection"
@@ -20,6 +21,9 @@ type Hold struct {
 	client  *Client
 	settled chan struct{} // closed when the hold leaves Waiting
 	entry   schedulerEntry
+
+	createdAt        time.Duration
+	isSelfWaitLogged atomic.Bool
 
 	mu        sync.Mutex
 	machine   stateMachine
@@ -35,6 +39,9 @@ type Hold struct {
 	doneWaiters int              // number of goroutines in WaitUntilDone
 	delayedCall *connection.Call // call whose socket's writes are delayed until liftWriteDelay
 
+	settledAt time.Duration
+
+	wasQueued     bool
 	isSettled     bool
 	isEndNotified bool
 	isStopped     bool     // the owner must stop its work, although the locks may still be held
@@ -78,8 +85,10 @@ func (h *Hold) log(level slog.Level, message string, attributes ...any) {
 func (h *Hold) wake() {
 	h.mu.Lock()
 	defer h.unlockAndLogAsync()
+	now := h.client.now()
+	h.checkPause(now)
 	h.wakeAt = never
-	h.step(h.client.now())
+	h.step(now)
 }
 
 // OnResponse implements connection.Sender.
@@ -136,12 +145,16 @@ func (h *Hold) step(now time.Duration) {
 	})
 	h.releaseSlots()
 	if m.state != Waiting && !h.isSettled {
-		h.isSettled = true
+		h.isSettled, h.settledAt = true, now
 		close(h.settled)
 	}
 	if m.isDone {
 		h.finish()
 		return
+	}
+	if m.isQueued() && !h.wasQueued {
+		h.wasQueued = true
+		h.client.selfWaits.schedule()
 	}
 	if now >= h.timeoutAt {
 		h.timeoutAt = never
@@ -178,6 +191,7 @@ func (h *Hold) notifyEnd() {
 }
 
 func (h *Hold) waitUntilDoneLocked(ctx context.Context, now, deadline time.Duration) bool {
+	timeout, pauseCount := deadline-now, 0
 	for !h.machine.isDone && now < deadline {
 		select {
 		case <-ctx.Done(): // avoid ctx.Err(), because lockContext.Err would lock a hold's mutex
@@ -191,6 +205,9 @@ func (h *Hold) waitUntilDoneLocked(ctx context.Context, now, deadline time.Durat
 		h.doneWaiters--
 		if h.liftWriteDelay(); !h.machine.isDone {
 			now = h.client.now()
+		}
+		if now-selection.Pause > deadline && pauseCount < selection.PausesMax { // the response may be waiting to be read
+			deadline, pauseCount = now+min(timeout, selection.ReleaseWait), pauseCount+1
 		}
 	}
 	return h.machine.isDone
@@ -206,9 +223,18 @@ func (h *Hold) liftWriteDelay() {
 }
 
 func (h *Hold) removeCall(c *call, now time.Duration) {
+	h.checkPause(now)
 	h.calls = slices.DeleteFunc(h.calls, func(other *call) bool { return other == c })
 	h.machine.notBefore = h.client.transport.Route().NotBefore // not read at every step, so that other holds cannot keep postponing this one
 	h.checkLoss(now)
+}
+
+// checkPause notifies the state machine if the scheduler's wake-up is overdue. A step must follow.
+func (h *Hold) checkPause(now time.Duration) {
+	if now-selection.Pause > h.wakeAt {
+		h.wakeAt = never
+		h.machine.onPause(now)
+	}
 }
 
 // checkLoss reports whether the locks are lost or within the stop margin of expiring. If so, it notifies the owner.
@@ -242,7 +268,7 @@ func (h *Hold) reschedule(now time.Duration) {
 			wakeAt = h.machine.localDeadline
 		}
 	}
-	if wakeAt = min(wakeAt, h.timeoutAt); wakeAt < h.wakeAt {
+	if wakeAt = max(min(wakeAt, h.timeoutAt), now); wakeAt < h.wakeAt {
 		h.wakeAt = wakeAt
 		h.client.scheduler.wakeAt(h, wakeAt, now)
 	}

@@ -58,7 +58,7 @@ type stateMachine struct {
 	slots         map[string]int
 	hasMinHold    bool          // the grant echoed a minimum hold
 	localDeadline time.Duration // the locks are held until this time unless renewed
-	startedAt     time.Duration // when the first request was sent
+	startedAt     time.Duration // when the first request was sent, or the last pause ended
 	isDone        bool          // no more requests will be sent
 	// The most informative failure since the last successful response.
 	worstFailure connection.Failure
@@ -79,6 +79,9 @@ type stateMachine struct {
 	wasSilent        bool // a connection has failed its liveness check since the last response; a new one may work
 	waitDeadline     time.Duration
 	unreachableAt    time.Duration
+	pauseCount       int // since the last response
+	// The wait ended during a pause, and no request has been answered since. The locks may have been granted meanwhile.
+	isStateStale bool
 
 	requestCount, holdAttempts int
 	isReleasing                bool
@@ -153,7 +156,7 @@ func (m *stateMachine) giveUpAt() time.Duration {
 	switch {
 	case m.requestCount == 0:
 		return never
-	case m.isQueued(), m.failureCount >= m.addressCount && len(m.inFlight) == 0 && !m.wasSilent:
+	case m.isQueued() && !m.isStateStale, m.failureCount >= m.addressCount && len(m.inFlight) == 0 && !m.wasSilent:
 		return m.waitDeadline
 	}
 	return max(m.waitDeadline, m.startedAt+selection.TryLock)
@@ -179,7 +182,7 @@ func (m *stateMachine) checkDeadlines(now time.Duration) {
 			m.terminate(Lost, "expired", now, true)
 		}
 	case Waiting:
-		if now >= m.waitDeadline && m.isQueued() && m.failureCount == 0 {
+		if now >= m.waitDeadline && m.isQueued() && m.failureCount == 0 && !m.isStateStale {
 			m.terminate(Refused, "timeout", now, true)
 		} else if now >= min(m.giveUpAt(), m.unreachableAt) {
 			m.terminate(Failed, "unreachable", now, true)
@@ -263,6 +266,20 @@ func (m *stateMachine) onInterrupted(r *request, now time.Duration) {
 	}
 }
 
+// onPause handles a pause of this process, which is no evidence about the nodes.
+func (m *stateMachine) onPause(now time.Duration) {
+	if m.state == Held || m.isDone || m.requestCount == 0 || m.pauseCount >= selection.PausesMax {
+		return
+	}
+	m.pauseCount++
+	m.startedAt, m.failureCount, m.unreachableAt = now, 0, never
+	m.wasSilent = true // a connection attempt from before the pause may be about to time out
+	m.isStateStale = m.state == Waiting && now >= m.waitDeadline
+	if m.isStateStale || m.current != nil && now >= m.current.overdueAt {
+		m.current, m.lastCompleted, m.isNodeResponsive, m.isReleaseSent, m.sendAt = nil, nil, false, false, now
+	}
+}
+
 // isInFlight reports whether a response to r would still be accepted.
 func (m *stateMachine) isInFlight(r *request) bool {
 	return slices.Contains(m.inFlight, r)
@@ -305,7 +322,7 @@ func (m *stateMachine) startRequest(now time.Duration) *request {
 // nextWait returns the long-poll duration for the next request. It is 0 until the node has responded, so that an unresponsive node is
 // detected quickly.
 func (m *stateMachine) nextWait() time.Duration {
-	if m.isNodeResponsive && m.mayLongPoll && (m.mayQueue || m.tokens != nil) {
+	if m.isNodeResponsive && m.mayLongPoll && !m.isStateStale && (m.mayQueue || m.tokens != nil) {
 		return m.longPollWait().Truncate(time.Millisecond)
 	}
 	return 0
@@ -389,6 +406,9 @@ func (m *stateMachine) recordSuccess(r *request) {
 	m.inFlight = slices.DeleteFunc(m.inFlight, func(other *request) bool { return other.number <= r.number })
 	m.isNodeResponsive, m.wasSilent = true, false
 	m.failureCount, m.unreachableAt, m.worstFailure = 0, never, connection.Failure{}
+	if r.SentAt >= m.startedAt {
+		m.pauseCount, m.isStateStale = 0, false
+	}
 	if r == m.current {
 		m.current, m.lastCompleted = nil, r
 	}

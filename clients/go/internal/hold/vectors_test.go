@@ -34,6 +34,8 @@ type step struct {
 	Clock *struct {
 		Monotonic int64 `json:"monotonic_ms"`
 		Wall      int64 `json:"wall_ms"`
+		Paused    bool
+		Unpolled  bool
 	}
 	Linger  *bool
 	Delay   *int64 `json:"delay_ms"`
@@ -89,6 +91,12 @@ func (runner *vectorRunner) runStep(s step) error {
 	case s.Clock != nil:
 		runner.monotonic += milliseconds(s.Clock.Monotonic)
 		runner.wall += milliseconds(s.Clock.Wall)
+		if s.Clock.Paused {
+			runner.machine.onPause(runner.clock.now())
+		}
+		if s.Clock.Unpolled {
+			return nil
+		}
 	case s.Linger != nil:
 		runner.machine.mayLongPoll = *s.Linger
 	case s.Release != nil:

@@ -37,6 +37,8 @@ const (
 	Unreachable = 10 * time.Second
 	TryLock     = 3 * time.Second
 	ReleaseWait = 3 * time.Second
+	Pause       = 100 * time.Millisecond
+	PausesMax   = 3
 
 	PendingReleasesMax    = 4096
 	StartingHoldsMax      = 1024

@@ -37,6 +37,7 @@ func TestConstants(t *testing.T) {
 		"idle_ms": Idle / ms, "lookup_interval_min_ms": LookupIntervalMin / ms, "lookup_interval_max_ms": LookupIntervalMax / ms,
 		"read_timeout_ms": ReadTimeout / ms, "watch_poll_ms": WatchPoll / ms, "gap_delay_ms": GapDelay / ms, "unreachable_ms": Unreachable / ms,
 		"try_lock_ms": TryLock / ms, "release_wait_ms": ReleaseWait / ms, "pending_releases_max": PendingReleasesMax,
+		"pause_ms": Pause / ms, "pauses_max": PausesMax,
 		"starting_holds_max": StartingHoldsMax, "plain_starting_holds_max": PlainStartingHoldsMax, "long_polls_max": LongPollsMax,
 		"batch_bytes_max": BatchBytesMax,
 	}

@@ -15,7 +15,7 @@ Threads and tasks:
 - A holder is a thread or task together with its `contextvars` context, so requests that share a pool thread take turns. In your own pool,
   use `contextvars.copy_context().run` for a job that returns while it holds a lock.
 - FastAPI runs a plain `def` dependency and its endpoint in separate contexts. Pass the lock to the endpoint, which would otherwise wait
-  for it.
+  for it, with a warning.
 
 Processes:
 

@@ -13,7 +13,7 @@ from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
 from ._common.async_wait import wait_until_set
 from ._common.latch import Latch
-from ._hold.engine import RELEASE_S_MAX
+from ._hold.engine import RELEASE_S_MAX, release_timeouts
 from ._hold.hold import Hold
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
@@ -129,8 +129,8 @@ class AsyncLock(BaseLock):
             hold.release()
         if is_delayed and self._log_if_lost(hold):
             return
-        if hold.state() != LOST:
-            await wait_until_set(hold.done, RELEASE_S_MAX)  # On timeout or cancellation, the release continues in the background.
+        for timeout in release_timeouts() if hold.state() != LOST else ():
+            await wait_until_set(hold.done, timeout)  # On timeout or cancellation, the release continues in the background.
         self._check_release(hold)
 
     async def __aenter__(self) -> "AsyncLock":
@@ -150,7 +150,7 @@ class AsyncLock(BaseLock):
         try:
             self._skip_at_least(error)
             await self.release()
-            self._raise_if_forked()
+            self._raise_if_cut_short(error)
         except LockLost:
             if error is None:
                 raise

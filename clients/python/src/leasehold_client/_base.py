@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import math
+import threading
 from contextlib import suppress
 from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
 
@@ -216,8 +217,10 @@ class BaseLock:
             if not (self._reentry and self._reentry.is_shared(self._handle)):
                 self._hold.release()
 
-    def _raise_if_forked(self) -> None:
-        """Raises LockLost in a forked child. Its release is a no-op, but its `with` block must not appear to have held the lock."""
+    def _raise_if_cut_short(self, error: Optional[BaseException]) -> None:
+        """Raises in a forked child, and on a daemon thread that the exit has told to stop. Their `with` blocks must not look complete."""
+        if error is None and self._hold and self._hold.is_stopped and threading.current_thread().daemon:
+            raise SystemExit
         if self._hold and self._hold.is_inherited:
             raise self._hold.error()
 

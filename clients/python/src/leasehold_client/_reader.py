@@ -90,7 +90,7 @@ class Reader:
             try:
                 return await operation()
             except Unavailable as error:
-                if claim_notice(self._cluster):
+                if claim_notice(self._cluster, is_self_wait=False):
                     self._engine.callbacks.submit(log.warning, f"{error}; retrying")
 
     async def _send(self, verb: str, path: str, fields: Json, parse: Callable[[Json], T]) -> T:

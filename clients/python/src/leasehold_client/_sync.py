@@ -14,7 +14,7 @@ from ._async import AsyncLock
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
 from ._common.latch import Latch
-from ._hold.engine import RELEASE_S_MAX
+from ._hold.engine import RELEASE_S_MAX, release_timeouts
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
 from ._reader import Reader
@@ -141,8 +141,8 @@ class Lock(BaseLock):
             hold.release()
         if is_delayed and self._log_if_lost(hold):
             return
-        if hold.state() != LOST:
-            hold.done.wait(RELEASE_S_MAX)  # On timeout, the release continues in the background.
+        for timeout in release_timeouts() if hold.state() != LOST else ():
+            hold.done.wait(timeout)  # On timeout, the release continues in the background.
         self._check_release(hold)
 
     def __enter__(self) -> "Lock":
@@ -158,7 +158,7 @@ class Lock(BaseLock):
         try:
             self._skip_at_least(error)
             self.release()
-            self._raise_if_forked()
+            self._raise_if_cut_short(error)
         except LockLost:
             if error is None:
                 raise

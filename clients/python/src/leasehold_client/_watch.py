@@ -8,7 +8,7 @@ from typing import Awaitable, Callable, Deque, Generic, Optional, Sequence, Tupl
 
 from ._common.async_wait import wait_until_set
 from ._common.latch import Latch
-from ._hold.engine import Engine
+from ._hold.engine import Engine, exit_error
 from ._hold.job import Job
 from .errors import LeaseholdError
 
@@ -31,6 +31,7 @@ class Feed(Generic[T]):
         self._error: Optional[Exception] = None
         self._is_closed = False
         self._job = Job(engine, self._run)
+        engine.stopped.add_callback(self._wake)
 
     def take(self) -> Union[Tuple[T], Latch, None]:
         """Returns the next item, or a latch to wait for before the next call, or None once the feed is closed."""
@@ -48,21 +49,26 @@ class Feed(Generic[T]):
     def raise_if_failed(self) -> None:
         if self._error and not self._items:
             raise self._error
+        if self._engine.stopped.is_set:
+            raise exit_error()
 
     def close(self) -> None:
         self._is_closed = True
         self._job.cancel()
+        self._engine.stopped.remove_callback(self._wake)
         if not self._engine.is_inherited:
-            self.started.set()
-            self._changed.set()
+            self._wake()
+
+    def _wake(self, _cause: object = None) -> None:
+        self.started.set()
+        self._changed.set()
 
     async def _run(self) -> None:
         try:
             await self._produce(self._publish)
         except Exception as error:
             self._error = error
-            self.started.set()
-            self._changed.set()
+            self._wake()
 
     async def _publish(self, items: Sequence[T]) -> None:
         self._drained = Latch()

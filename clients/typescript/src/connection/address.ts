@@ -95,9 +95,10 @@ export class Address implements ConnectionListener, Destination {
     this.#connection?.retire();
   }
 
-  replaceConnections(): void {
+  replaceConnections(keepsHandshake = false): void {
     // A slow upgrade is kept: it carries no requests while the address uses plain HTTP, and it may still succeed.
-    if (!(this.isPlain && this.#connection?.phase === "upgrading")) this.retire();
+    const phase = this.#connection?.phase;
+    if (!(this.isPlain && phase === "upgrading") && !(keepsHandshake && phase !== "open")) this.retire();
     this.#context.network.replaceConnections?.(this.target);
   }
 

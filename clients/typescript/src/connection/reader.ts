@@ -5,7 +5,7 @@ import { type Fields, stringField } from "../common/fields.js";
 import { clearTimeout, monotonic, setTimeout } from "../common/runtime.js";
 import { sleep } from "../common/sleep.js";
 import { Slots, type SlotUser } from "../common/slots.js";
-import { GAP_DELAY_MS, READ_TIMEOUT_MS, UNREACHABLE_MS, WATCH_POLL_MS } from "../selection/constants.js";
+import { GAP_DELAY_MS, PAUSE_MS, PAUSES_MAX, READ_TIMEOUT_MS, TRY_LOCK_MS, UNREACHABLE_MS, WATCH_POLL_MS } from "../selection/constants.js";
 import type { Response } from "../selection/verdict.js";
 import type { Address } from "./address.js";
 import {
@@ -59,6 +59,8 @@ export class Reader {
   readonly #shortReads = new Slots(() => SHORT_READS_MAX);
   #longPollCount = 0;
   #servedAt = LONG_AGO;
+  /** The failure of any read since then. */
+  #failure: NodeFailure | undefined;
 
   constructor(transport: Transport, namespace: string | undefined) {
     this.#transport = transport;
@@ -81,6 +83,7 @@ export class Reader {
     const { action, signal } = read;
     const { pool, clock } = this.#transport;
     let gapAt = NEVER;
+    let pauseCount = 0;
     for (let backoffMs = BACKOFF_MIN_MS; ; backoffMs = Math.min(2 * backoffMs, BACKOFF_MAX_MS)) {
       signal?.throwIfAborted();
       if (pool.notBefore > clock.now()) await sleep(limit(pool.notBefore - clock.now(), read), [signal]);
@@ -91,9 +94,14 @@ export class Reader {
       const now = monotonic();
       if (result !== undefined) {
         this.#servedAt = now;
+        this.#failure = undefined;
         return result;
       }
-      if (now >= read.deadline) throw new ClusterError(`${action}: ${describeUnreachable(read.failure)}`, "unreachable");
+      // A deadline that falls into a pause of this process is postponed.
+      if (now > read.deadline + PAUSE_MS && pauseCount++ < PAUSES_MAX) read.deadline = now + TRY_LOCK_MS;
+      // A read that has only waited for a slot reports what delayed the others.
+      this.#failure = read.failure ?? this.#failure;
+      if (now >= read.deadline) throw new ClusterError(`${action}: ${describeUnreachable(this.#failure)}`, "unreachable");
       // A failing node may still have the events, so it gets some time to recover.
       if (rejection?.reason === "REVISION_GONE") gapAt = Math.min(gapAt, now + GAP_DELAY_MS);
       if (rejection !== undefined && (!hasFailed || (rejection.reason === "REVISION_GONE" && now >= gapAt))) throw rejection;

@@ -70,6 +70,12 @@ export class Transport implements AddressContext {
     for (const address of this.pool.addresses) if (address !== except) address.retire();
   }
 
+  /** Like {@link disconnect}, and also closes the idle connections of plain requests. */
+  close(): void {
+    this.disconnect();
+    for (const { target } of this.pool.addresses) this.network.replaceConnections?.(target);
+  }
+
   /** Records a response other than the result of the call. */
   recordError(address: Address, { kind, sentAt }: RequestSpec, response: Response, now: number): Verdict {
     const { verdict, delayMs } = classify(response, kind);
@@ -125,7 +131,8 @@ export class Transport implements AddressContext {
   }
 
   #reconnect(address: Address): void {
-    address.replaceConnections();
+    // A handshake is kept if there is another address: restarting it would add to the load that has made it slow.
+    address.replaceConnections(this.pool.size > 1);
     for (const host of this.#hosts) if (host.url === address.target.url) void host.refresh();
   }
 

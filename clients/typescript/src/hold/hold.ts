@@ -11,7 +11,7 @@ import {
   TIMED_OUT,
 } from "../connection/failure.js";
 import type { RequestSpec } from "../connection/request.js";
-import { TRY_LOCK_MS, UNREACHABLE_MS } from "../selection/constants.js";
+import { PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS } from "../selection/constants.js";
 import { classify, type RequestKind, type Response } from "../selection/verdict.js";
 import { parseReply, type Reply } from "./reply.js";
 
@@ -84,7 +84,7 @@ export class Hold {
   /** Whether a release has been sent. At least one is sent even after the TTL, because log time stops while the cluster is unavailable. */
   #hasAttemptedRelease = false;
   #isFinished = false;
-  /** When the first request was sent. */
+  /** When the first request was sent, or the last pause ended. */
   #startedAt = NEVER;
   /** When the wait ended, which is at once for a try-lock. */
   #waitDeadline: number;
@@ -95,6 +95,10 @@ export class Hold {
   #failingSince = NEVER;
   /** Whether a connection has failed its liveness check since the last response. A new connection to the same address may work. */
   #wasSilent = false;
+  /** The pauses since the last response. */
+  #pauseCount = 0;
+  /** Whether the wait ended during a pause, and no request has been answered since. The locks may have been granted meanwhile. */
+  #isStateStale = false;
   addressCount = 1;
   /** Until the hold is queued, its requests are postponed to this time. */
   notBefore = LONG_AGO;
@@ -169,7 +173,7 @@ export class Hold {
     if (this.#state.kind === "held") {
       if (now >= this.#state.deadline) this.#end({ kind: "lost", reason: "expired", note: "" }, now);
     } else if (this.#state.kind === "waiting") {
-      if (now >= this.#waitDeadline && this.isQueued && !this.isFailing) this.#end(RELEASED, now);
+      if (now >= this.#waitDeadline && this.isQueued && !this.isFailing && !this.#isStateStale) this.#end(RELEASED, now);
       else if (now >= this.#unreachableAt) this.#end(UNREACHABLE, now);
     } else if (now >= this.#clusterExpiryAt && this.#hasAttemptedRelease && !this.#current) {
       this.#finish();
@@ -187,7 +191,22 @@ export class Hold {
    */
   timeOut(now: number): void {
     this.#waitDeadline = Math.min(this.#waitDeadline, now);
+    // The application's timer fires after the one that revealed the pause.
+    if (this.#pauseCount > 0 && now <= this.#startedAt + PAUSE_MS) this.#refresh(now);
     this.checkDeadlines(now);
+  }
+
+  /** Handles a pause of this process, which is no evidence about the nodes. */
+  onPause(now: number): void {
+    if (this.#state.kind !== "waiting" || this.#holdRequestCount === 0 || this.#pauseCount >= PAUSES_MAX) return;
+    this.#pauseCount += 1;
+    this.#startedAt = now;
+    this.#failureCount = 0;
+    this.#failingSince = NEVER;
+    // A connection attempt from before the pause may be about to time out.
+    this.#wasSilent = true;
+    if (now >= this.#waitDeadline) this.#refresh(now);
+    else if (this.overdueRequest(now)) this.#sendAgainAt(now);
   }
 
   /** Releases the locks and reports them as lost, because the application can no longer use them. */
@@ -230,6 +249,12 @@ export class Hold {
     if (request === this.#current) this.#retry(now);
   }
 
+  #refresh(now: number): void {
+    if (this.#state.kind !== "waiting") return;
+    this.#isStateStale = true;
+    this.#sendAgainAt(now);
+  }
+
   get #kind(): RequestKind {
     if (this.#state.kind === "held") return "renewal";
     return this.#state.kind === "waiting" && !this.isQueued ? "new" : "ongoing";
@@ -241,7 +266,7 @@ export class Hold {
     const haveAllFailed = this.#failureCount >= this.addressCount && this.#pending.length === 0 && !this.#wasSilent;
     // The second term is later only if the event loop was blocked, so that the first failure was noticed late.
     const tryLockEndsAt = Math.max(this.#startedAt + TRY_LOCK_MS, this.#failingSince + TRY_LOCK_MS - TIMEOUT_MAX_MS);
-    const endsWithWait = this.isQueued || (haveAllFailed && this.shouldWait);
+    const endsWithWait = (this.isQueued && !this.#isStateStale) || (haveAllFailed && this.shouldWait);
     return Math.min(endsWithWait ? this.#waitDeadline : Math.max(this.#waitDeadline, tryLockEndsAt), this.#failingSince + UNREACHABLE_MS);
   }
 
@@ -276,7 +301,9 @@ export class Hold {
   get #waitMs(): number | undefined {
     const { ttlMs, shouldWait } = this.#spec;
     if (!shouldWait && this.#token === undefined) return undefined;
-    return this.#isResponsive && this.mayLongPoll ? Math.floor(Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS)) : 0;
+    return this.#isResponsive && this.mayLongPoll && !this.#isStateStale
+      ? Math.floor(Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS))
+      : 0;
   }
 
   #nextHoldBody(now: number, waitMs: number | undefined): string {
@@ -361,6 +388,10 @@ export class Hold {
     this.#failureCount = 0;
     this.#failingSince = NEVER;
     this.failure = undefined;
+    if (request.sentAt >= this.#startedAt) {
+      this.#pauseCount = 0;
+      this.#isStateStale = false;
+    }
     if (request !== this.#current) return;
     this.#current = undefined;
     this.#lastCompleted = request;

@@ -5,7 +5,14 @@ import { Slots, type SlotUser } from "../common/slots.js";
 import { type Failure, type NodeFailure, TIMED_OUT } from "../connection/failure.js";
 import { type Destination, Request, type Sender } from "../connection/request.js";
 import type { Transport } from "../connection/transport.js";
-import { LONG_POLLS_MAX, PLAIN_STARTING_HOLDS_MAX, RELEASE_WAIT_MS, STARTING_HOLDS_MAX } from "../selection/constants.js";
+import {
+  LONG_POLLS_MAX,
+  PAUSE_MS,
+  PAUSES_MAX,
+  PLAIN_STARTING_HOLDS_MAX,
+  RELEASE_WAIT_MS,
+  STARTING_HOLDS_MAX,
+} from "../selection/constants.js";
 import type { Response } from "../selection/verdict.js";
 import type { Attempt, Hold, State } from "./hold.js";
 
@@ -80,6 +87,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   #roundEndsAt = NEVER;
   #confirmation: Promise<void> | undefined;
   #confirmDeadline = NEVER;
+  #confirmPauseCount = 0;
   #resolveConfirmation: (() => void) | undefined;
   #resolveSettled: ((state: State) => void) | undefined;
   #finished: Promise<void> | undefined;
@@ -166,7 +174,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
    * then.
    */
   release(): Promise<void> {
-    const now = this.#context.clock.now();
+    const now = this.#readClock();
     if (this.#confirmation === undefined) {
       this.#confirmDeadline = now + RELEASE_WAIT_MS;
       this.#confirmation = new Promise((resolve) => {
@@ -192,13 +200,13 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   }
 
   timeOut(): void {
-    this.#hold.timeOut(this.#context.clock.now());
+    this.#hold.timeOut(this.#readClock());
     this.#step();
   }
 
   /** Keeps retrying the release at the normal rate for another round, because an acquire is waiting for it. */
   keepRetrying(): void {
-    const now = this.#context.clock.now();
+    const now = this.#readClock();
     this.#postponeRetryRounds(now);
     this.#step(now);
   }
@@ -208,7 +216,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   }
 
   responded({ spec, address }: Request<Attempt>, response: Response): void {
-    const now = this.#context.clock.now();
+    const now = this.#readClock();
     this.#responder = address;
     this.#readPool();
     this.#hold.onResponse(spec, response, now);
@@ -216,7 +224,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   }
 
   failed({ spec }: Request<Attempt>, failure: Failure | undefined): void {
-    const now = this.#context.clock.now();
+    const now = this.#readClock();
     this.#readPool();
     if (failure === undefined) this.#hold.onInterruption(spec, now);
     else this.#hold.onFailure(spec, failure, now);
@@ -245,7 +253,21 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     }
   }
 
-  #step(now = this.#context.clock.now()): void {
+  /** Returns the time. An overdue timer means that the process was paused, or its event loop blocked. */
+  #readClock(): number {
+    const now = this.#context.clock.now();
+    if (now > this.#timerAt + PAUSE_MS) {
+      this.#timerAt = NEVER;
+      this.#hold.onPause(now);
+      if (now >= this.#confirmDeadline && this.#confirmPauseCount++ < PAUSES_MAX) {
+        this.#confirmDeadline = now + RELEASE_WAIT_MS;
+        this.#postponeRetryRounds(now);
+      }
+    }
+    return now;
+  }
+
+  #step(now = this.#readClock()): void {
     const hold = this.#hold;
     hold.addressCount = this.#context.transport.pool.size;
     hold.checkDeadlines(now);
@@ -365,12 +387,13 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     const keepsProcessAlive = this.#retryRoundsStartAt === NEVER || this.#confirmDeadline !== NEVER;
     if (wakeAt < this.#timerAt || IS_PAGE || (keepsProcessAlive && this.#isTimerUnrefed)) {
       clearTimeout(this.#timer);
-      this.#timerAt = wakeAt;
+      this.#timerAt = Math.max(wakeAt, now);
       this.#isTimerUnrefed = false;
       this.#timer = setTimeout(
         () => {
+          const firedAt = this.#readClock();
           this.#timerAt = NEVER;
-          this.#step();
+          this.#step(firedAt);
         },
         Math.min(Math.max(Math.ceil(wakeAt - now), 0), CLOCK_CHECK_MS),
       );

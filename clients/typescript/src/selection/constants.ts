@@ -25,6 +25,8 @@ export const GAP_DELAY_MS = 3_000;
 export const UNREACHABLE_MS = 10_000;
 export const TRY_LOCK_MS = 3_000;
 export const RELEASE_WAIT_MS = 3_000;
+export const PAUSE_MS = 100;
+export const PAUSES_MAX = 3;
 
 export const PENDING_RELEASES_MAX = 4_096;
 export const STARTING_HOLDS_MAX = 1_024;

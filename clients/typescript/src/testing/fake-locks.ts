@@ -9,7 +9,7 @@ const LOSS_NOTE = "FakeLocks.lose";
 
 /**
  * A client for unit tests: the real client, connected to its own in-memory lock table. It uses no sockets or environment variables, runs
- * in real time, and has a node's default limits.
+ * in real time, and has the widest limits that a cluster can have.
  */
 export class FakeLocks extends Locks {
   readonly #table: LockTable;

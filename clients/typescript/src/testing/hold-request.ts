@@ -1,8 +1,8 @@
 import { ClusterError } from "../common/errors.js";
 import type { NamedMode } from "../lock-options.js";
 
-/** The default limits of a cluster. */
-const [TTL_MIN_MS, TTL_MAX_MS, LOCK_DELAY_MAX_MS, LOCKS_MAX, PERMITS_MAX] = [100, 86_400_000, 60_000, 64, 2 ** 32 - 1];
+/** The widest limits that a cluster can have. */
+const [TTL_MIN_MS, TTL_MAX_MS, LOCK_DELAY_MAX_MS, LOCKS_MAX, PERMITS_MAX] = [100, 30 * 86_400_000, 3_600_000, 64, 2 ** 32 - 1];
 /** An actor shares its 128 bytes with the client id. */
 const BYTES_MAX = { name: 512, owner: 256, actor: 95, metadata: 1_024, value: 4_096 };
 
@@ -22,7 +22,7 @@ export interface HoldRequest {
   readonly lock_delay_ms?: number;
 }
 
-/** Rejects what a node with default limits rejects. Like a node, it accepts an integer as text, and text as an integer. */
+/** Rejects what every cluster rejects. Like a node, it accepts an integer as text, and text as an integer. */
 export function validateHold({ locks, ttl_ms, min_hold_ms, lock_delay_ms, owner, actor, metadata, value }: HoldRequest): void {
   ensure(locks.length > 0 && locks.length <= LOCKS_MAX, `locks: must name 1 to ${LOCKS_MAX} locks`);
   ensure(new Set(locks.map(({ name }) => name)).size === locks.length, "locks: a name appears twice");

@@ -1,6 +1,8 @@
 //! Tracked locks, and the busiest locks, namespaces and principals.
 
-use leasehold_proto::v1::{ListTrackedRequest, ListTrackedResponse, TopRequest, TopResponse};
+use leasehold_proto::v1::{
+    LatencyRequest, LatencyResponse, ListTrackedRequest, ListTrackedResponse, TopRequest, TopResponse,
+};
 
 use super::cluster::{CallKind, ClusterClient, call_cluster_service};
 use crate::error::Error;
@@ -15,6 +17,12 @@ pub async fn tracked_locks(
 ) -> Result<ListTrackedResponse, Error> {
     let request = &ListTrackedRequest { namespace: namespace.unwrap_or_default().to_owned(), runs };
     let call = |mut node: ClusterClient| async move { node.list_tracked(request.clone()).await };
+    call_cluster_service(options, CallKind::Read, call).await
+}
+
+/// Returns where each node's time went in the last 10 to 20 s. Older nodes do not support this call.
+pub async fn latency(options: &ClientOptions) -> Result<LatencyResponse, Error> {
+    let call = |mut node: ClusterClient| async move { node.latency(LatencyRequest {}).await };
     call_cluster_service(options, CallKind::Read, call).await
 }
 

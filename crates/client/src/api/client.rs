@@ -17,6 +17,7 @@ use crate::api::session::Session;
 use crate::api::session_builder::SessionBuilder;
 use crate::api::watch::{Watch, WatchTarget};
 use crate::connection::Connection;
+use crate::connection::pauses::with_timeout_unless_paused;
 use crate::connection::resumable_watch::ResumableWatch;
 use crate::error::Error;
 use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};
@@ -47,7 +48,9 @@ impl Client {
         let timeout = options.call_timeout;
         let inner = ClientInner::new(Connection::start(options));
         // A single attempt may use the whole timeout. Wait slightly longer, so that the error can include its cause.
-        if inner.endpoints.wait_for_stream(timeout.saturating_add(Duration::from_millis(50))).await.is_none() {
+        let timeout = timeout.saturating_add(Duration::from_millis(50));
+        let connecting = inner.endpoints.wait_for_stream(Duration::MAX);
+        if with_timeout_unless_paused(&inner.clock, timeout, connecting).await.flatten().is_none() {
             let advice = if inner.options.has_default_endpoints() {
                 ": start a node with `leasehold dev`, or set LEASEHOLD_ENDPOINTS"
             } else {
@@ -182,15 +185,19 @@ impl Client {
         is_settled
     }
 
-    /// Shuts the client down gracefully and releases all its locks. Returns whether everything was acknowledged within
-    /// `timeout`.
+    /// Shuts the client down gracefully. Returns whether all its locks were released within `timeout`.
     ///
-    /// Waits and watches end, and every guard is lost ([`Loss::Closed`](crate::Loss::Closed)). The locks stay held until
-    /// their guards are dropped or released, so that their work can stop, but for at most 3 s or half of `timeout`. Drop
-    /// your own guards first to avoid that delay. A session reports its own loss only afterward, so watch the guard.
+    /// Waits and watches end, and every guard is lost ([`Loss::Closed`](crate::Loss::Closed)). The client waits for the
+    /// guards to be dropped or released, for at most 3 s or half of `timeout`. Drop your own guards first to
+    /// avoid that delay. A session reports its own loss only afterward, so watch the guard.
     ///
-    /// The client then closes the sessions that it opened and all per-lock leases, and releases the locks that it holds
-    /// under other clients' sessions. Finally, it waits for background work, and closes.
+    /// If another task has acquired or used a guard that still exists, its work may be running, so its lease is left to
+    /// expire. The same applies once a guard's `cancellation_token` has been taken. Under another client's session, the
+    /// lock is instead released when the guard is dropped. **A move cannot be seen:** a task that is handed a guard must
+    /// call one of its methods, such as `token`, or the guard counts as the caller's own.
+    ///
+    /// The client then closes the other sessions that it opened and the other per-lock leases, and releases the locks
+    /// that it holds under other clients' sessions. Finally, it waits for background work, and closes.
     pub async fn shutdown(&self, timeout: Duration) -> bool {
         let inner = self.inner();
         let deadline = inner.clock.now().after(timeout);
@@ -202,17 +209,38 @@ impl Client {
             with_timeout(RELEASE_WAIT.min(timeout / 2), dropped).await;
         };
         join(inner.shutdown_gate.close_and_drain(timeout), stop_work).await;
+        let in_use = inner.task_locks.leases_in_use();
+        if !in_use.is_empty() {
+            tracing::warn!(count = in_use.len(), "leaving locks to expire: other tasks have not dropped their guards");
+        }
+        let is_unused = |core: &Arc<SessionCore>| !in_use.contains(&core.lease().id);
         let attached = self.core.take_attached_sessions();
-        attached.iter().filter_map(Weak::upgrade).for_each(|core| core.detach());
+        let (unused, attached_in_use): (Vec<_>, _) = attached.iter().filter_map(Weak::upgrade).partition(is_unused);
+        unused.iter().for_each(|core| core.detach());
         let sessions = self.core.take_opened_sessions();
-        let sessions = sessions.iter().filter_map(Weak::upgrade);
+        let sessions = sessions.iter().filter_map(Weak::upgrade).filter(is_unused);
         let closing = sessions.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
-        let own_leases = inner.renewer.take_own_leases();
+        let mut own_leases = inner.renewer.take_own_leases();
+        own_leases.retain(|lease| !in_use.contains(&lease.id));
         let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
         let all = with_timeout(inner.time_until(deadline), join(join_all(closing), join_all(closing_own))).await;
         let settled = self.settle(inner.time_until(deadline)).await;
+        if attached_in_use.is_empty() {
+            self.close();
+        } else {
+            inner.spawner.spawn(self.clone().close_once_dropped(attached_in_use));
+        }
+        let closed = all.is_some_and(|(sessions, own_leases)| sessions.into_iter().chain(own_leases).all(|ok| ok));
+        settled && closed && in_use.is_empty()
+    }
+
+    /// Another client renews these sessions, so their locks would never expire.
+    async fn close_once_dropped(self, attached: Vec<Arc<SessionCore>>) {
+        let inner = self.inner();
+        inner.stop_token.run_until_cancelled(inner.task_locks.wait_until_dropped()).await;
+        attached.iter().for_each(|core| core.detach());
+        self.settle(RELEASE_WAIT).await;
         self.close();
-        settled && all.is_some_and(|(sessions, own_leases)| sessions.into_iter().chain(own_leases).all(|ok| ok))
     }
 
     /// Closes the client immediately: every guard is lost, and every call ends. Unreleased locks expire with their

@@ -10,10 +10,12 @@ use crate::clock::Moment;
 use crate::connection::Connection;
 use crate::connection::attempts::AttemptTracker;
 use crate::connection::backoff::Backoff;
+use crate::connection::pauses::Pauses;
 use crate::connection::retry_decision::{RetryDecision, RetryableError};
 use crate::connection::stream::{Stream, StreamError};
 use crate::error::Error;
 use crate::runtime::{sleep, with_timeout};
+use crate::selection::constants::TRY_LOCK;
 use crate::selection::verdict::Verdict;
 
 /// An operation that gets no response is resent after this timeout. The timeout doubles with each
@@ -94,8 +96,9 @@ impl RetryState {
 }
 
 impl Connection {
-    /// Retries `operation` until it gets a response or `deadline` passes. The operation must be idempotent.
-    pub(crate) async fn call(&self, operation: Operation, deadline: Moment) -> Result<Reply, Error> {
+    /// Retries `operation` until it gets a response or `deadline` passes, which a pause of this process postpones. The
+    /// operation must be idempotent.
+    pub(crate) async fn call(&self, operation: Operation, mut deadline: Moment) -> Result<Reply, Error> {
         let is_write = !matches!(
             operation,
             Operation::Get(_)
@@ -109,7 +112,12 @@ impl Connection {
         }
         let mut retry_state = RetryState::new(is_write);
         let mut resend_timeout = INITIAL_RESEND_TIMEOUT;
+        let mut pauses = Pauses::default();
+        let after_pause = || self.clock.now().after(TRY_LOCK.min(self.options.call_timeout));
         loop {
+            if retry_state.is_failing && pauses.has_overrun(&self.clock, deadline) {
+                deadline = after_pause();
+            }
             let remaining = self.time_until(deadline);
             let stream = tokio::select! {
                 biased;
@@ -117,6 +125,10 @@ impl Connection {
                 stream = self.endpoints.wait_for_stream(remaining) => stream,
             };
             let Some(stream) = stream.filter(|_| !remaining.is_zero()) else {
+                if !remaining.is_zero() && pauses.has_overrun(&self.clock, deadline) {
+                    deadline = after_pause();
+                    continue;
+                }
                 return Err(retry_state.timeout_error(self));
             };
             let sent_at = self.clock.now();

@@ -11,6 +11,7 @@ mod endpoint_table;
 pub(crate) mod endpoints;
 mod error_messages;
 mod leader;
+pub(crate) mod pauses;
 mod pinned_ips;
 pub(crate) mod request_ids;
 pub(crate) mod resumable_watch;

@@ -18,6 +18,9 @@ use crate::mode::GrantInfo;
 use crate::runtime::with_timeout;
 use crate::types::{Acquired, ReleasedLock};
 
+/// What a release reports unless the application has set an exit status.
+pub(crate) const EXIT_STATUS_SUCCESS: i32 = 0;
+
 /// A set of held locks, which are renewed until this value is released, dropped or lost.
 #[derive(Debug)]
 pub(crate) struct GuardCore {
@@ -44,7 +47,8 @@ enum LeaseHandle {
 impl GuardCore {
     fn new(inner: Arc<ClientInner>, namespace: String, grants: Arc<HeldGrants>, parent_lease: LeaseHandle) -> Self {
         inner.task_locks.insert(&grants);
-        Self { inner, namespace, grants, parent_lease, skip_release: false, exit_status: 0, loss_reporter: None }
+        let exit_status = EXIT_STATUS_SUCCESS;
+        Self { inner, namespace, grants, parent_lease, skip_release: false, exit_status, loss_reporter: None }
     }
 
     pub(crate) fn with_own_lease(
@@ -105,11 +109,11 @@ impl GuardCore {
     }
 
     pub(crate) fn is_held(&self) -> bool {
-        self.grants.is_held(&self.inner.clock)
+        self.grants.record_use().is_held(&self.inner.clock)
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
-        self.grants.loss(&self.inner.clock)
+        self.grants.record_use().loss(&self.inner.clock)
     }
 
     pub(crate) fn time_remaining(&self) -> Duration {

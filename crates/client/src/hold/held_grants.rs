@@ -1,6 +1,7 @@
 //! The grants of one acquire: one or more locks, which can be lost together or individually.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -21,6 +22,8 @@ pub(crate) struct HeldGrants {
     pub(crate) slots: Slots,
     /// The task that acquired the grants.
     pub(crate) task: TaskId,
+    /// Whether another task has used the guard, or may be watching its cancellation token.
+    is_used_elsewhere: AtomicBool,
     /// Grants that were lost while the lease was still alive, in the order in which the losses were detected.
     losses: Mutex<Vec<(Token, Loss)>>,
     /// Cancelled when any of the grants, or the lease, is lost.
@@ -31,7 +34,27 @@ impl HeldGrants {
     pub(crate) fn new(lease: Arc<HeldLease>, grants: Vec<GrantInfo>) -> Self {
         assert!(!grants.is_empty(), "no grants given");
         let loss_token = lease.loss_token().child_token();
-        Self { lease, grants, slots: Slots::default(), task: TaskId::current(), losses: Mutex::default(), loss_token }
+        let (task, is_used_elsewhere) = (TaskId::current(), AtomicBool::new(false));
+        Self { lease, grants, slots: Slots::default(), task, is_used_elsewhere, losses: Mutex::default(), loss_token }
+    }
+
+    /// Records that the application is using the guard on the current task.
+    pub(crate) fn record_use(&self) -> &Self {
+        if TaskId::current() != self.task {
+            self.is_used_elsewhere.store(true, Ordering::Relaxed);
+        }
+        self
+    }
+
+    /// Returns a token for the application, which may pass it to any task.
+    pub(crate) fn cancellation_token(&self) -> CancellationToken {
+        self.is_used_elsewhere.store(true, Ordering::Relaxed);
+        self.loss_token.child_token()
+    }
+
+    /// Returns whether only the current task has acquired and used the guard.
+    pub(crate) fn belongs_to_current_task(&self) -> bool {
+        self.task == TaskId::current() && !self.is_used_elsewhere.load(Ordering::Relaxed)
     }
 
     pub(crate) fn with_slots(self, slots: Slots) -> Self {

@@ -22,4 +22,8 @@ pub(crate) const GAP_DELAY: Duration = Duration::from_secs(3);
 pub(crate) const TRY_LOCK: Duration = Duration::from_secs(3);
 /// The longest wait for this client's own releases, cancellations or guards.
 pub(crate) const RELEASE_WAIT: Duration = Duration::from_secs(3);
+/// A timer that fires this much too late shows that the process was paused.
+pub(crate) const PAUSE: Duration = Duration::from_millis(100);
+/// How often one call gets more time after a pause. A process that is always late must still see an outage.
+pub(crate) const PAUSES_MAX: u32 = 3;
 pub(crate) const PENDING_RELEASES_MAX: usize = 4_096;

@@ -110,6 +110,8 @@ fn constants_match_vectors() {
         "unreachable_ms": ClientOptions::new(["a:1"]).call_timeout.as_millis(),
         "try_lock_ms": TRY_LOCK.as_millis(),
         "release_wait_ms": RELEASE_WAIT.as_millis(),
+        "pause_ms": PAUSE.as_millis(),
+        "pauses_max": PAUSES_MAX,
         "pending_releases_max": PENDING_RELEASES_MAX,
     });
     for (name, value) in own.as_object().unwrap() {

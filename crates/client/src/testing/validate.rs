@@ -1,4 +1,4 @@
-//! Rejects the requests that a cluster with the default limits rejects.
+//! Rejects the requests that every cluster rejects, whatever its limits.
 
 use leasehold_proto::v1::watch_request::Target;
 use leasehold_proto::v1::{self, operation::Operation};
@@ -13,8 +13,8 @@ const METADATA_BYTES_MAX: usize = 1_024;
 const VALUE_BYTES_MAX: usize = 4_096;
 const LOCKS_PER_ACQUIRE_MAX: usize = 64;
 const TTL_MS_MIN: u64 = 100;
-const TTL_MS_MAX: u64 = 24 * 3_600_000;
-const LOCK_DELAY_MS_MAX: u64 = 60_000;
+const TTL_MS_MAX: u64 = 30 * 24 * 3_600_000;
+const LOCK_DELAY_MS_MAX: u64 = 3_600_000;
 
 type Validated = Result<(), Box<v1::Error>>;
 

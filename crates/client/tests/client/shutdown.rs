@@ -20,6 +20,9 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
     cluster.disable_auto_replies();
     let client_clone = client.clone();
     let closing = tokio::spawn(async move { client_clone.shutdown(20 * SECOND).await });
+    let (lease, loss) = (a.lease().to_string(), a.lost().await);
+    assert_eq!(loss, Loss::Closed);
+    drop(a);
     let mut closed = Vec::new();
     while closed.len() < 2 {
         let call = cluster.next_skipping_renewals().await;
@@ -27,9 +30,10 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
         if matches!(call.operation, Operation::Cancel(_)) {
             call.reply_cancelled().await;
         } else if let Operation::CloseLease(close) = &call.operation {
-            assert!(!a.is_held() || close.lease != a.lease().as_str());
             closed.push(close.lease.clone());
             call.reply_lease_closed().await;
+        } else if matches!(call.operation, Operation::Release(_)) {
+            call.reply_released(true, LossReason::Unspecified).await;
         }
     }
     while !closing.is_finished() {
@@ -39,6 +43,8 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
                 assert!(!matches!(call.operation, Operation::OpenSession(_)), "the wait opens no other session");
                 if matches!(call.operation, Operation::Cancel(_)) {
                     call.reply_cancelled().await;
+                } else if matches!(call.operation, Operation::Release(_)) {
+                    call.reply_released(true, LossReason::Unspecified).await;
                 }
             }
             () = tokio::task::yield_now() => {}
@@ -48,15 +54,14 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
     let ended = waiting.await.unwrap().unwrap_err();
     assert!(matches!(ended, Error::SessionLost { loss: Loss::Closed } | Error::Closed), "{ended}");
     assert!(matches!(client.lock("c").acquire().await, Err(Error::Closed)));
-    assert!(closed.contains(&a.lease().to_string()) && closed.contains(&extra.id().to_string()));
-    assert_eq!(a.loss(), Some(Loss::Closed));
+    assert!(closed.contains(&lease) && closed.contains(&extra.id().to_string()));
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_keeps_locks_until_guards_are_dropped_or_grace_period_ends() {
+async fn shutdown_releases_lock_only_after_its_guard_is_dropped() {
     let ms = Duration::from_millis;
-    // The TTL is shorter than the grace period, so the lock must also be renewed.
-    for (timeout, work, held_for) in [(20_000, 1_000, 1_000), (20_000, 60_000, 3_000), (4_000, 60_000, 2_000)] {
+    // The TTL is shorter than the grace period, so the lock must also be renewed. It expires after that period.
+    for (timeout, work, held_for) in [(20_000, 1_000, 1_000), (20_000, 60_000, 3_400), (4_000, 60_000, 2_400)] {
         let fake = Fake::new();
         let (client, other) = (fake.client("a"), fake.client("b"));
         let guard = client.lock("x").own_lease().ttl(ms(600)).acquire().await.unwrap();
@@ -65,11 +70,23 @@ async fn shutdown_keeps_locks_until_guards_are_dropped_or_grace_period_ends() {
             tokio::time::sleep(ms(work)).await;
         });
         let closing = tokio::spawn(async move { client.shutdown(ms(timeout)).await });
-        for (pause, is_held) in [(held_for - 50, true), (100, false)] {
+        for (pause, is_held) in [(held_for - 50, true), (300, false)] {
             tokio::time::sleep(ms(pause)).await;
             assert_eq!(other.get("x").await.unwrap().is_held(), is_held, "{timeout} {work}");
         }
-        assert!(closing.await.unwrap());
+        assert_eq!(closing.await.unwrap(), work == 1_000);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_releases_guard_that_only_calling_task_has_used() {
+    for is_handed_off in [false, true] {
+        let fake = Fake::new();
+        let (client, other) = (fake.client("a"), fake.client("b"));
+        let guard = client.lock("x").acquire().await.unwrap();
+        let _stop_signal = is_handed_off.then(|| guard.cancellation_token());
+        assert_eq!(client.shutdown(20 * SECOND).await, !is_handed_off);
+        assert_eq!(other.get("x").await.unwrap().is_held(), is_handed_off);
     }
 }
 
@@ -107,10 +124,21 @@ async fn shutdown_releases_locks_in_attached_session() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let guard = cluster.acquire_guard_in_attached_session(&client).await;
     let closing = tokio::spawn(async move { client.shutdown(20 * SECOND).await });
+    assert_eq!(guard.lost().await, Loss::Closed);
+    drop(guard);
     let (release, call) = cluster.next_release().await;
-    assert_eq!((release.name.as_str(), release.token, guard.loss()), ("a", 1, Some(Loss::Closed)));
+    assert_eq!((release.name.as_str(), release.token), ("a", 1));
     call.reply_released(true, LossReason::Unspecified).await;
     assert!(closing.await.unwrap());
+}
+
+#[tokio::test]
+async fn work_that_outlasts_shutdown_still_releases_its_lock_in_attached_session() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let guard = cluster.acquire_guard_in_attached_session(&client).await;
+    assert!(!tokio::spawn(async move { client.shutdown(SECOND / 5).await }).await.unwrap());
+    drop(guard);
+    assert_eq!(cluster.next_release().await.0.name, "a");
 }
 
 #[tokio::test]

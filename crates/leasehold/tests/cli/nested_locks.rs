@@ -34,7 +34,7 @@ fn nested_command_gets_its_own_slot_or_none() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_task_that_waits_for_its_own_lock_logs_warning() {
+async fn warning_tells_own_task_from_other_task_of_process() {
     let log = tempfile::NamedTempFile::new().unwrap();
     let _logging =
         tracing::subscriber::set_default(tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).finish());
@@ -47,6 +47,7 @@ async fn only_task_that_waits_for_its_own_lock_logs_warning() {
     let guard = wait().await.unwrap().unwrap();
     tokio::spawn(wait()).await.unwrap().unwrap();
     assert_eq!(warnings(), 0);
+    assert!(std::fs::read_to_string(log.path()).unwrap().contains("this process already holds"));
     wait().await.unwrap();
     assert_eq!(warnings(), 1);
     guard.release().await.unwrap();

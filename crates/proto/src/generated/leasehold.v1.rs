@@ -2791,6 +2791,38 @@ pub struct TopEntry {
     pub held_ms: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LatencyRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LatencyResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeLatency>,
+    #[prost(uint64, repeated, tag = "2")]
+    pub missing_nodes: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeLatency {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(uint64, tag = "2")]
+    pub window_ms: u64,
+    #[prost(uint64, tag = "3")]
+    pub calls: u64,
+    #[prost(double, optional, tag = "4")]
+    pub commit_ms: ::core::option::Option<f64>,
+    #[prost(double, optional, tag = "5")]
+    pub disk_ms: ::core::option::Option<f64>,
+    #[prost(message, repeated, tag = "6")]
+    pub peers: ::prost::alloc::vec::Vec<RoundTrip>,
+    #[prost(double, optional, tag = "7")]
+    pub cpu_wait_ms: ::core::option::Option<f64>,
+    #[prost(uint64, tag = "8")]
+    pub queued: u64,
+    #[prost(double, optional, tag = "9")]
+    pub queue_ms: ::core::option::Option<f64>,
+    #[prost(uint64, tag = "10")]
+    pub waiters: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrendsRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TrendsResponse {
@@ -3320,6 +3352,30 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.ClusterService", "Trends"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn latency(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LatencyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LatencyResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/Latency",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.v1.ClusterService", "Latency"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3421,6 +3477,10 @@ pub mod cluster_service_server {
             &self,
             request: tonic::Request<super::TrendsRequest>,
         ) -> std::result::Result<tonic::Response<super::TrendsResponse>, tonic::Status>;
+        async fn latency(
+            &self,
+            request: tonic::Request<super::LatencyRequest>,
+        ) -> std::result::Result<tonic::Response<super::LatencyResponse>, tonic::Status>;
     }
     #[derive(Debug)]
     pub struct ClusterServiceServer<T> {
@@ -4114,6 +4174,51 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = TrendsSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/Latency" => {
+                    #[allow(non_camel_case_types)]
+                    struct LatencySvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::LatencyRequest>
+                    for LatencySvc<T> {
+                        type Response = super::LatencyResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LatencyRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::latency(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LatencySvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

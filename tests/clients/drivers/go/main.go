@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/url"
 	"os"
 	"strings"
@@ -29,6 +30,7 @@ type client struct {
 func newClient(name, hook string) *client {
 	c := &client{name: name, config: leasehold.FromEnv(), tasks: map[string]*leasehold.Reentrant{}}
 	c.config.Owner = name
+	c.config.Logger = slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
 	c.config.OnLock = map[string]func(leasehold.LockReport){
 		"log":   func(r leasehold.LockReport) { report(name+"-reports", string(r.Outcome), r.Names[0]) },
 		"throw": func(leasehold.LockReport) { panic("a broken hook") },

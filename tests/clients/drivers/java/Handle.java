@@ -42,6 +42,8 @@ final class Handle {
     void execute(Driver.Client client, String[] words) {
         switch (words[0]) {
             case "acquire", "run" -> start(client, words);
+            case "lead" -> lead(client.locks(), Driver.decode(words[2]));
+            case "exit-hook" -> addExitHook(client.locks(), Driver.decode(words[2]));
             case "finish" -> finish.complete(words[2]);
             case "cancel" -> cancel.run();
             case "check" -> report(lock.isHeld() ? "valid" : "invalid", "");
@@ -90,6 +92,37 @@ final class Handle {
             cancel = () -> future.cancel(false);
             future.whenComplete((held, error) -> reportErrors(() -> onHeld(future.get())));
         }
+    }
+
+    private Thread lead(Locks locks, String lockName) {
+        var worker = newThread(() -> {
+            try {
+                locks.run(lockName, held -> {
+                    report("held", held.token());
+                    try {
+                        Thread.sleep(Long.MAX_VALUE);
+                    } finally {
+                        report("stopped", held.token());
+                    }
+                });
+            } catch (InterruptedException | LockLostException stopped) {
+                // The JVM is exiting.
+            }
+        });
+        worker.start();
+        return worker;
+    }
+
+    private void addExitHook(Locks locks, String lockName) {
+        var worker = lead(locks, lockName);
+        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+            try {
+                worker.join();
+                locks.acquire(lockName);
+            } catch (InterruptedException | IllegalStateException error) {
+                report("hook-ended", error);
+            }
+        }));
     }
 
     private static LockRequest parseRequest(Locks locks, String[] words) {

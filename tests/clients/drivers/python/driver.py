@@ -92,6 +92,10 @@ class Driver(ABC):
     async def follow(self, start: Callable[[], Any], on_start: Callable[[Any], None], on_item: Callable[[Any], None]) -> None:
         """Starts a watch, and iterates over it until it is closed."""
 
+    def execute_at_exit(self, command: str, handle: str, locks: Any, name: str) -> None:
+        """Runs a command whose threads continue after the event loop has stopped."""
+        raise NotImplementedError(command)
+
     async def main(self) -> None:
         lines = asyncio.StreamReader(limit=1 << 20)
         await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
@@ -147,6 +151,8 @@ class Driver(ABC):
     def _execute(self, command: str, handle: Handle, words: list[str]) -> None:
         if command in ("acquire", "run"):
             handle.cancel = self._start(handle, self._acquire(handle, command, self._describe_request(handle, *words))).cancel
+        elif command in ("lead", "exit-hook"):
+            self.execute_at_exit(command, handle.name, self._client(), unquote(words[0]))
         elif command == "finish":
             handle.finish.set_result(words[0])
         elif command == "cancel":

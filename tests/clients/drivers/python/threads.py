@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import threading
 from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Callable
 
-from driver import Driver, Work
-from leasehold_client import Lock, Locks
-from leasehold_client.testing import FakeLocks
+# Exit handlers run in reverse order, so these run after the client's.
+LATE_HOOKS: list[Callable[[], None]] = []
+atexit.register(lambda: [hook() for hook in LATE_HOOKS])
+
+from driver import Driver, Work, report  # noqa: E402
+from leasehold_client import LeaseholdError, Lock, Locks  # noqa: E402
+from leasehold_client.testing import FakeLocks  # noqa: E402
 
 
 def serve(calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]], is_reused: bool) -> None:
@@ -38,6 +43,25 @@ class ThreadDriver(Driver):
             if worker:
                 self._workers[worker] = calls
         return await asyncio.wrap_future(result)
+
+    def execute_at_exit(self, command: str, handle: str, locks: Locks, name: str) -> None:
+        def work() -> None:
+            with locks.lock(name) as lock:
+                report(handle, "held", lock.token)
+                lock.lost.wait()
+                report(handle, "stopped", lock.token)
+
+        def hook() -> None:
+            worker.join()
+            try:
+                locks.lock(name).acquire()
+            except LeaseholdError as error:
+                report(handle, "hook-ended", error)
+
+        worker = threading.Thread(target=work, daemon=True)
+        worker.start()
+        if command == "exit-hook":
+            LATE_HOOKS.append(hook)
 
     def enter(self, lock: Lock) -> Lock:
         return lock.__enter__()

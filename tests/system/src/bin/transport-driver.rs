@@ -81,6 +81,7 @@ struct Driver {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
+    tracing_subscriber::fmt().with_env_filter("warn").with_ansi(false).with_writer(std::io::stderr).init();
     let mut driver = Driver { fake: std::env::var_os("DRIVER_FAKE").map(|_| Fake::new()), ..Driver::default() };
     driver.execute("client driver none")?;
     let mut lines = BufReader::new(tokio::io::stdin()).lines();

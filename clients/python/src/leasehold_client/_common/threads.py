@@ -11,6 +11,8 @@ import sys
 import threading
 from typing import Any, Callable, Optional, Protocol
 
+THREAD_NAME = "leasehold"
+
 
 class WakeQueue(Protocol):
     """A queue on which one thread blocks until another wakes it."""
@@ -31,7 +33,13 @@ def start_thread(run: Callable[[], None]) -> None:
     if _gevent_monkey():
         unpatched("_thread", "start_new_thread")(run, ())
     else:
-        threading.Thread(target=run, name="leasehold", daemon=True).start()
+        threading.Thread(target=run, name=THREAD_NAME, daemon=True).start()
+
+
+def has_other_application_threads() -> bool:
+    """Returns whether application code may be running outside the calling thread. Greenlets cannot be listed, so they always may."""
+    own = {thread.ident for thread in threading.enumerate() if thread.name == THREAD_NAME}
+    return bool(_gevent_monkey() or sys._current_frames().keys() - own - {threading.get_ident()})
 
 
 def new_wake_queue() -> WakeQueue:

@@ -174,6 +174,9 @@ class Endpoint:
 
     def _replace_connections(self) -> None:
         self._http.retire_connections()
+        # A handshake is kept if there is another address: restarting it would add to the load that has made it slow.
+        if self._channel and not self._channel.is_open and len(self._pool.addresses) > 1:
+            return
         # A slow upgrade is kept: it carries no calls while the address uses plain HTTP, and it may still succeed.
         if self._channel and not (self.is_plain and self._channel.is_upgrading):
             self._channel.retire()

@@ -9,7 +9,7 @@ from typing import Callable, Generic, Optional, Set, Tuple, TypeVar
 
 from .._common.timeouts import loop_time, with_timeout
 from .._info import Json
-from .._selection.constants import GAP_DELAY_MS, UNREACHABLE_MS
+from .._selection.constants import GAP_DELAY_MS, PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from .._selection.responses import FINAL, NEW, SLOW_DOWN, ErrorResponse
 from ..errors import Refused, Unavailable
 from .endpoint import Endpoint
@@ -44,11 +44,24 @@ class ReadRequest(Generic[T]):
                     return await self._retry()  # The watch outlasts the limit, so its poll may finish the round.
             async with transport.reads:
                 # The wait for a slot counts only since the last read that a node has served.
-                deadline = max(started_at, transport.read_served_at) + UNREACHABLE_MS
-                result = await with_timeout(self._retry(), deadline - loop_time(), TIMED_OUT)
-                transport.read_served_at = loop_time()
+                result = await self._retry_until(max(started_at, transport.read_served_at) + UNREACHABLE_MS)
+                transport.read_served_at, transport.read_failure = loop_time(), None
                 return result
-        raise Unavailable(f"cannot {self._action}: no node is available ({self._failure})")
+        # A read that has only waited for a slot reports what delayed the others.
+        failure = self._failure if self._failure.node else transport.read_failure or self._failure
+        raise Unavailable(f"cannot {self._action}: no node is available ({failure})")
+
+    async def _retry_until(self, deadline: float) -> T:
+        """A deadline that falls into a pause of this process is postponed."""
+        for _ in range(PAUSES_MAX):
+            due_at = max(deadline, loop_time())
+            try:
+                return await with_timeout(self._retry(), deadline - loop_time(), TIMED_OUT)
+            except TimeoutError:
+                if loop_time() <= due_at + PAUSE_MS:
+                    raise
+            deadline = loop_time() + TRY_LOCK_MS
+        return await with_timeout(self._retry(), deadline - loop_time(), TIMED_OUT)
 
     async def _retry(self) -> T:
         deadline, backoff = loop_time() + UNREACHABLE_MS, BACKOFF_MS_MIN
@@ -105,4 +118,4 @@ class ReadRequest(Generic[T]):
 
     def _record(self, failure: Failure) -> None:
         if failure.rank >= self._failure.rank:
-            self._failure = failure
+            self._failure = self._transport.read_failure = failure

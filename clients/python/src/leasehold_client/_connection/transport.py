@@ -15,6 +15,7 @@ from .addresses import Node
 from .call import Call
 from .dialer import Dialer
 from .endpoint import Endpoint
+from .failure import Failure
 from .http_pool import Response
 from .resolver import Address, Host
 from .token import AccessToken
@@ -30,6 +31,8 @@ class Transport:
         self.reads, self.watch_polls = FifoSemaphore(READS_MAX), FifoSemaphore(LONG_POLLS_MAX)
         """Reads and watches have their own limits, so that they cannot use up the connections of holds. Further ones take turns."""
         self.read_served_at = -math.inf
+        self.read_failure: Optional[Failure] = None
+        """The failure of any read since then."""
         self._token, self._on_socket = token, on_socket
         self._endpoints: Dict[Host, Dict[Optional[Address], Endpoint]] = {}
         self._next_lookup_at = -math.inf

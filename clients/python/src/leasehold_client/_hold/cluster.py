@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from typing import Dict, Hashable, List
 
 from .._connection.transport import Transport
 from .._selection.constants import LONG_POLLS_MAX, PLAIN_STARTING_HOLDS_MAX, STARTING_HOLDS_MAX
@@ -19,5 +20,8 @@ class Cluster:
         self.long_polls = Limiter(lambda: LONG_POLLS_MAX if pool.addresses[0].is_plain else math.inf)
         """Each long poll over plain HTTP uses a connection, and therefore a file descriptor."""
         self.releases = PendingReleases()
-        self.next_notice_at = 0.0
-        """The earliest event loop time at which another long wait may be logged."""
+        self.next_notice_at = {False: 0.0, True: 0.0}
+        """The earliest event loop time at which another long wait may be logged, by whether this process holds the lock."""
+        self.holders: Dict[Hashable, List[object]] = {}
+        """The granted holds by lock, as of `holders_listed_at`. Only long waits need it, so they rebuild it."""
+        self.holders_listed_at = -math.inf

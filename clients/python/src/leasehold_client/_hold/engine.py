@@ -14,27 +14,37 @@ import socket
 import threading
 import time
 import weakref
-from typing import Callable, Dict, Hashable, List, Protocol, Set
+from typing import Callable, Dict, Hashable, Iterator, List, Protocol, Set
 
 from .._common.clock import system_clock
 from .._common.latch import Latch
+from .._common.log import log
 from .._common.mailbox import Mailbox
-from .._common.threads import start_thread, unpatched
+from .._common.threads import has_other_application_threads, start_thread, unpatched
 from .._common.timers import Timers
-from .._selection.constants import RELEASE_WAIT_MS
+from .._selection.constants import PAUSE_MS, PAUSES_MAX, RELEASE_WAIT_MS
 from ..errors import LeaseholdError
 from .callbacks import Callbacks
 from .cluster import Cluster
 
 # How long a release, `close` or an exit waits for confirmation from a node.
 RELEASE_S_MAX = RELEASE_WAIT_MS / 1000
+# How long an exit waits for the work under a lock to stop, and how often it checks.
+EXIT_GRACE_S, EXIT_POLL_S = 3.0, 0.02
 ID_BATCH_SIZE = 32
+ABANDONED_WARNING = (
+    "exiting without releasing {}, which stays held until its lease expires: another thread may still be using it. "
+    "Release it before the program exits, or when `lock.lost` is set"
+)
 
 
 class ActiveHold(Protocol):
     """The interface that the engine needs to release a hold at exit."""
 
     done: Latch
+    is_in_use: bool
+
+    def stop(self) -> None: ...
 
     def release(self) -> None: ...
 
@@ -67,7 +77,9 @@ class Engine:
         """Keyed by settings, so that a program that creates a `Locks` for each use still shares connections."""
         self.holds: Set[ActiveHold] = set()
         self._sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
-        self._is_ticking = False
+        self._is_ticking = self.is_exiting = False
+        self.stopped = Latch()
+        """Set at exit, once no read or watch can continue."""
         self._thread_exits: List[Latch] = []
         """One latch per started thread, set when it exits. Only the first thread runs the loop."""
 
@@ -111,8 +123,11 @@ class Engine:
         self._sockets.add(connection)
 
     def shutdown(self) -> None:
-        """Releases all holds and stops the engine. Called at exit."""
-        holds = list(self.holds)
+        """Ends all waits, releases the locks whose work has stopped, and stops the engine. Called at exit."""
+        abandoned = self._stop_work()
+        if abandoned:
+            self.call(lambda: self.callbacks.submit(log.warning, ABANDONED_WARNING.format(", ".join(map(str, abandoned)))))
+        holds = [hold for hold in list(self.holds) if hold not in abandoned]
         for hold in holds:
             hold.release()
         deadline = time.monotonic() + RELEASE_S_MAX
@@ -124,6 +139,7 @@ class Engine:
         self.call(self._stop)
         for exited in self._thread_exits:
             exited.wait(RELEASE_S_MAX)
+        self.stopped.set()
 
     def abandon(self) -> None:
         """Disables the engine in a forked child, and closes the inherited sockets without writing to them."""
@@ -133,6 +149,28 @@ class Engine:
                 os.close(connection.detach())
             except OSError:
                 pass
+
+    def _stop_work(self) -> Set[ActiveHold]:
+        """Reports a loss to every holder. Returns the holds whose work may still be running after the grace period.
+
+        Daemon threads run until the last exit handler returns, and any of them may be using a lock, whichever thread acquired it.
+        """
+        stopped = Latch()
+
+        def stop_all() -> None:
+            self.is_exiting = True
+            for hold in list(self.holds):
+                hold.stop()
+            stopped.set()
+
+        self.call(stop_all)
+        stopped.wait(RELEASE_S_MAX)
+        deadline = time.monotonic() + EXIT_GRACE_S
+        while has_other_application_threads() and (in_use := {hold for hold in list(self.holds) if hold.is_in_use}):
+            if time.monotonic() >= deadline:
+                return in_use
+            time.sleep(EXIT_POLL_S)
+        return set()
 
     def _run(self) -> None:
         exited = Latch()
@@ -166,12 +204,7 @@ _is_exiting = False
 def engine() -> Engine:
     """Returns this process's engine, starting it if necessary."""
     if _is_exiting:
-        if threading.current_thread().daemon:
-            raise SystemExit  # Daemon threads are about to be stopped anyway, so exit without a traceback.
-        raise LeaseholdError(
-            "cannot acquire a lock: the program is exiting and has already released its locks. "
-            "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
-        )
+        raise exit_error()
     process = os.getpid()
     if process not in _engines:
         _abandon_inherited_engines()  # Programs that embed Python, such as uWSGI, may skip its fork hooks.
@@ -182,6 +215,25 @@ def engine() -> Engine:
     current = _engines[process]
     current.start()
     return current
+
+
+def release_timeouts() -> Iterator[float]:
+    """Yields the time to wait for a release, and again if that wait has ended in a pause of this process."""
+    for _ in range(1 + PAUSES_MAX):
+        due_at = time.monotonic() + RELEASE_S_MAX
+        yield RELEASE_S_MAX
+        if time.monotonic() <= due_at + PAUSE_MS / 1000:
+            return
+
+
+def exit_error() -> BaseException:
+    """Returns the exception for an acquire or a read that the program's exit prevents."""
+    if threading.current_thread().daemon:
+        return SystemExit()  # Daemon threads are about to be stopped anyway, so exit without a traceback.
+    return LeaseholdError(
+        "cannot acquire a lock: the program is exiting and has already released its locks. "
+        "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
+    )
 
 
 def _abandon_inherited_engines() -> None:

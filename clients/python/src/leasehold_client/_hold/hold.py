@@ -11,11 +11,11 @@ from .._common.log import log
 from .._common.timers import Bucket
 from .._connection.call import Call, Destination
 from .._connection.failure import describe_error
-from .._selection.constants import TRY_LOCK_MS, UNREACHABLE_MS
+from .._selection.constants import PAUSE_MS, TRY_LOCK_MS, UNREACHABLE_MS
 from ..errors import LeaseholdError
 from .cluster import Cluster
-from .engine import Engine
-from .messages import REENTRANT_HINT, hold_error, json_objects, lock_lost
+from .engine import Engine, exit_error
+from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, lock_lost
 from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
 from .reporter import Reporter
 from .state_machine import FAILED, HELD, LOST, RELEASED, WAITING, StateMachine
@@ -34,6 +34,8 @@ class Hold:
     reporter: Optional[Reporter] = None
     acquirer = 0
     """The `Actor.number` of the thread or task that started the acquire."""
+    is_stopped = False
+    """Whether the program is exiting, so that the wait or the work must end."""
 
     def __init__(
         self, engine: Engine, cluster: Cluster, fields: Dict[str, object], names: Sequence[str], ttl: float, timeout: Optional[float]
@@ -61,7 +63,7 @@ class Hold:
         self._should_wait = timeout != 0
         self._published_state = WAITING, 0.0
         """The state and the local deadline, as published for user threads."""
-        self.created_at = engine.now()
+        self.created_at = self._resumed_at = engine.now()
         self._wait_deadline = math.inf if timeout is None else self.created_at + (timeout or TRY_LOCK_MS)
         self._calls: Dict[int, Call] = {}
         """In-flight calls by request number."""
@@ -74,6 +76,9 @@ class Hold:
         self._timer_at = self._notice_at = math.inf
         self._notice_task: Optional["asyncio.Task[None]"] = None
         self._reset_machine(self.created_at)
+
+    def __str__(self) -> str:
+        return ", ".join(self._names)
 
     def start(self) -> None:
         """Starts the acquire. The caller must store the hold first, so that it can release it if interrupted."""
@@ -116,6 +121,8 @@ class Hold:
                 self.lost.set()
                 self._engine.call(self.step)
             return LOST
+        if self.is_stopped and state == HELD and self.is_in_use:
+            return LOST
         return RELEASED if state in (WAITING, HELD) and not self.is_in_use else state
 
     def remaining_ms(self) -> float:
@@ -130,11 +137,17 @@ class Hold:
         """Returns the exception that explains why the locks are not held."""
         if self.is_inherited:
             return lock_lost(self._names, "forked")
+        if self.is_stopped and self._machine.state == HELD:
+            return lock_lost(self._names, "released", "the program is exiting")
         return hold_error(self._machine, self.state(), self._names)
 
     def acquire_error(self) -> Optional[LeaseholdError]:
-        """Returns why a settled hold was never granted, or None if it was granted."""
-        return None if self._machine.tokens else self.error()
+        """Returns why a settled hold was never granted, or None if it was granted. Raises if the program is exiting."""
+        if self._machine.tokens:
+            return None
+        if self.is_stopped:
+            raise exit_error()
+        return self.error()
 
     def release(self) -> None:
         """Releases the locks or cancels the wait. Returns immediately; `done` is set on completion."""
@@ -159,9 +172,19 @@ class Hold:
     def wake(self, _cause: object = None) -> None:
         self._engine.loop.call_soon(self.step)
 
+    def stop(self) -> None:
+        """Cancels the wait, or reports a loss to the holder. A granted lock stays held until it is released."""
+        self.is_stopped = True
+        if self.is_in_use and self._machine.state == HELD:
+            self.lost.set()
+        else:
+            self.release()
+            self.step()
+
     def on_timer(self) -> None:
+        now = self._apply_user_flags()
         self._cancel_timer()
-        self.step()
+        self._advance(now)
 
     def on_response(self, call: Call, status: int, body: object) -> None:
         if self._remove_call(call):
@@ -202,11 +225,18 @@ class Hold:
 
     def _start(self) -> None:
         self._engine.register(self)
+        if self._engine.is_exiting:
+            self.stop()
         self.step()
 
     def _apply_user_flags(self) -> float:
-        """Passes an expiry or a release from user threads to the state machine. Returns the current time."""
+        """Passes a pause, and an expiry or a release from user threads, to the state machine. Returns the current time."""
         now = self._engine.now()
+        if now > self._timer_at + PAUSE_MS:
+            self._cancel_timer()
+            if self._resumed_at == self.created_at:
+                self._resumed_at = now
+            self._machine.on_pause(now)
         if self._is_expired:
             self._machine.expire(now)
         elif not self.is_in_use and now >= self._release_at:
@@ -249,7 +279,7 @@ class Hold:
         machine, cluster = self._machine, self._cluster
         release = cluster.releases.find_blocking(self._lock_keys()) if cluster.releases.pending and not self._is_starting else None
         if release:
-            limit = min(max(self._wait_deadline, self.created_at + TRY_LOCK_MS), self.created_at + UNREACHABLE_MS)
+            limit = min(max(self._wait_deadline, self._resumed_at + TRY_LOCK_MS), self._resumed_at + UNREACHABLE_MS)
             if now < limit:
                 release.add_callback(self.wake)
                 return limit
@@ -315,7 +345,8 @@ class Hold:
         """Sets the timer, unless an earlier one is pending: an extra step is harmless, and most holds end before it fires."""
         if at < self._timer_at:
             self._cancel_timer()
-            self._timer, self._timer_at = self._engine.timers.add(max(at, now), self), at
+            self._timer_at = max(at, now)
+            self._timer = self._engine.timers.add(self._timer_at, self)
 
     def _cancel_timer(self) -> None:
         if self._timer is not None:
@@ -326,26 +357,38 @@ class Hold:
         """Starts building the notice for a long wait, if it is due. Returns when to wake up for it."""
         if now < self._notice_at:
             return self._notice_at
-        if (self._machine.has_response or self._machine.failure) and claim_notice(self._cluster):
-            self._notice_at = math.inf
-            self._notice_task = self._engine.loop.create_task(self._explain_wait())
+        if self._machine.has_response or self._machine.failure:
+            own = None if self._machine.failure else self._find_own_holder(now)
+            if claim_notice(self._cluster, is_self_wait=own is not None):
+                self._notice_at = math.inf
+                self._notice_task = self._engine.loop.create_task(self._explain_wait(own))
         return math.inf
 
-    async def _explain_wait(self) -> None:
+    async def _explain_wait(self, own: Optional[Hold]) -> None:
         if self._machine.failure:
             cause = f"retrying after a failure at {self._machine.failure}"
-        elif any(isinstance(other, Hold) and self._is_nested_in(other) for other in self._engine.holds):
+        elif own and own.acquirer == self.acquirer and own._fields["owner"] == self._fields["owner"]:
             cause = f"already held by this thread or task ({REENTRANT_HINT})"
+        elif own:
+            cause = f"held by {own._fields['owner']}: this process already holds it ({OWN_PROCESS_HINT})"
         else:
             cause = await describe_holders(self._cluster, self._fields.get("namespace"), self._names) or "queued"
             cause += " (use timeout=0 to fail instead)"
         self.notice = f"waiting for {', '.join(self._names)}: {cause}"
         self.notice_ready.set()
 
-    def _is_nested_in(self, other: Hold) -> bool:
-        if other.acquirer != self.acquirer or other._cluster is not self._cluster or other._fields["owner"] != self._fields["owner"]:
-            return False
-        return other.state() == HELD and not set(self._lock_keys()).isdisjoint(other._lock_keys())
+    def _find_own_holder(self, now: float) -> Optional[Hold]:
+        """Returns a hold of this process that has had one of these locks since before this request, which may be nested in its work."""
+        cluster = self._cluster
+        if cluster.holders_listed_at < max(self.created_at, now - NOTICE_AFTER_S * 1000):
+            cluster.holders, cluster.holders_listed_at = {}, now
+            for other in self._engine.holds:
+                if isinstance(other, Hold) and other._cluster is cluster and other._machine.state == HELD:
+                    for key in other._lock_keys():
+                        cluster.holders.setdefault(key, []).append(other)
+        holders = (other for key in self._lock_keys() for other in cluster.holders.get(key, ()) if isinstance(other, Hold))
+        earlier = [other for other in holders if other.granted_at <= self.created_at and other.state() == HELD]
+        return min(earlier, key=lambda other: other.acquirer != self.acquirer, default=None)
 
     def _finish(self) -> None:
         self._cancel_timer()

@@ -7,7 +7,7 @@ from typing import Awaitable, Callable, Generic, Optional, TypeVar
 
 from .._common.async_wait import wait_until_set
 from .._common.latch import Latch
-from .engine import Engine
+from .engine import Engine, exit_error
 
 T = TypeVar("T")
 
@@ -21,6 +21,7 @@ class Job(Generic[T]):
         self._engine, self._function = engine, function
         self._done = Latch()
         self._error: Optional[Exception] = None
+        engine.stopped.add_callback(self._done.set)
         engine.call(self._start)
 
     def wait(self) -> T:
@@ -38,12 +39,15 @@ class Job(Generic[T]):
         return self._unwrap()
 
     def cancel(self) -> None:
+        self._engine.stopped.remove_callback(self._done.set)
         if not self._done.is_set:
             self._engine.call(lambda: self._task.cancel())
 
     def _unwrap(self) -> T:
         if self._error:
             raise self._error
+        if not hasattr(self, "_result"):
+            raise exit_error()
         return self._result
 
     def _start(self) -> None:

@@ -16,12 +16,15 @@ NOTICE_AFTER_S = 1.0
 NOTICE_INTERVAL_S = 10.0
 
 
-def claim_notice(cluster: Cluster) -> bool:
-    """Returns whether the rate limit allows a notice now, and if so, starts the next interval."""
+def claim_notice(cluster: Cluster, is_self_wait: bool) -> bool:
+    """Returns whether the rate limit allows a notice now, and if so, starts the next interval.
+
+    Waits for a lock of this process have their own limit, so that ordinary waits cannot hide a deadlock.
+    """
     now = asyncio.get_running_loop().time()
-    if now < cluster.next_notice_at:
+    if now < cluster.next_notice_at[is_self_wait]:
         return False
-    cluster.next_notice_at = now + NOTICE_INTERVAL_S
+    cluster.next_notice_at[is_self_wait] = now + NOTICE_INTERVAL_S
     return True
 
 

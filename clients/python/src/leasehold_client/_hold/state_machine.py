@@ -10,7 +10,7 @@ from typing import Dict, Mapping, Optional, Tuple
 
 from .._connection.call import HOLD_PATH, RELEASE_PATH, Request
 from .._connection.failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure
-from .._selection.constants import TRY_LOCK_MS, UNREACHABLE_MS
+from .._selection.constants import PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from .._selection.responses import FINAL, NEW, ONGOING, RENEWAL, ErrorResponse
 
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
@@ -36,7 +36,7 @@ class StateMachine:
     def __init__(self, fields: Mapping[str, object], *, ttl: float, wait: bool, timeout: Optional[float], now: float) -> None:
         self.state = WAITING
         self.started_at = now
-        """When the first request was sent."""
+        """When the first request was sent, or the last pause ended."""
         self.reason = ""
         """Why the hold ended."""
         self.response: Mapping[str, object] = {}
@@ -79,6 +79,9 @@ class StateMachine:
         """Whether a connection has failed its liveness check since the last response. A new one may work."""
         self._failure_count = 0
         self._failing_since = math.inf
+        self._pause_count = 0
+        self._is_state_stale = False
+        """Whether the wait ended during a pause, and no request has been answered since. The locks may have been granted meanwhile."""
 
     def next_request(self, now: float) -> Optional[Request]:
         """Returns the request to send now, if any. Call it until it returns None."""
@@ -107,7 +110,8 @@ class StateMachine:
         The wait limit applies to queueing. Before the first response, it cuts the first attempt short only if every address has
         failed outright.
         """
-        if self.has_response or (self._failure_count >= self.address_count and not self.in_flight and not self._was_silent):
+        have_all_failed = self._failure_count >= self.address_count and not self.in_flight and not self._was_silent
+        if have_all_failed or (self.has_response and not self._is_state_stale):
             return self._wait_deadline
         return max(self._wait_deadline, self.started_at + TRY_LOCK_MS) if self._attempt_count else math.inf
 
@@ -133,7 +137,7 @@ class StateMachine:
             if now >= self.local_deadline:
                 self.expire(now)
         elif self.state == WAITING:
-            if now >= self._wait_deadline and self.has_response and not self._failure_count:
+            if now >= self._wait_deadline and self.has_response and not self._failure_count and not self._is_state_stale:
                 self._end(REFUSED, "timeout", now)
             elif now >= self._failing_since + UNREACHABLE_MS or (now >= self._wait_deadline and now >= self._effective_wait_deadline):
                 self._end(FAILED, "unreachable", now)
@@ -191,6 +195,17 @@ class StateMachine:
             # The delay prevents a busy loop if a proxy drops every long poll immediately.
             self._retry_at = max(now, request.sent_at + BACKOFF_MS_MIN) if request.wait else now
 
+    def on_pause(self, now: float) -> None:
+        """Handles a pause of this process, which is no evidence about the nodes."""
+        if self.state != WAITING or not self._attempt_count or self._pause_count >= PAUSES_MAX:
+            return
+        self._pause_count += 1
+        self.started_at, self._failure_count, self._failing_since = now, 0, math.inf
+        self._was_silent = True  # A connection attempt from before the pause may be about to time out.
+        self._is_state_stale = now >= self._wait_deadline
+        if self._is_state_stale or (self.current and now >= self.current.overdue_at):
+            self.current, self._last_completed, self.is_node_responsive, self._retry_at = None, None, False, now
+
     def _new_request(self, now: float) -> Request:
         self._request_count += 1
         self.started_at = now if self._request_count == 1 else self.started_at
@@ -204,7 +219,8 @@ class StateMachine:
                 body["token"] = self.tokens[0]
             if self._should_wait or self.tokens:
                 # Long polls go only to a responsive node, so that a hung node is detected quickly.
-                wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if self.is_node_responsive and self.may_long_poll else 0.0
+                is_long_poll = self.is_node_responsive and self.may_long_poll and not self._is_state_stale
+                wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if is_long_poll else 0.0
                 body["wait_ms"] = int(wait)
         kind = RENEWAL if self.state == HELD else NEW if self.state == WAITING and not self.has_response else ONGOING
         request = Request(self._request_count, kind, self._path, body, now, wait, now + wait + self._response_timeout, "")
@@ -266,6 +282,8 @@ class StateMachine:
             self.in_flight = {number: later for number, later in self.in_flight.items() if number > request.number}
         self.is_node_responsive, self.has_response, self._was_silent = True, True, False
         self.failure, self._failure_count, self._failing_since = None, 0, math.inf
+        if request.sent_at >= self.started_at:
+            self._pause_count, self._is_state_stale = 0, False
         if request is self.current:
             self.current, self._last_completed = None, request
 

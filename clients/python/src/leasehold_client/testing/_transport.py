@@ -23,9 +23,9 @@ from ._table import DELAYED, GRANTED, QUEUED, RESERVED, Claim, LockTable
 
 # Appears in messages only. It is never resolved.
 ADDRESS = "fake.invalid"
-# The default limits of a cluster.
+# The widest limits that a cluster can have.
 BYTES_MAX = {"owner": 256, "metadata": 1_024, "value": 4_096}
-MILLISECONDS_MAX = {"min_hold_ms": 86_400_000, "lock_delay_ms": 60_000}
+MILLISECONDS_MAX = {"min_hold_ms": 30 * 86_400_000, "lock_delay_ms": 3_600_000}
 NAME_BYTES_MAX, LOCKS_MAX = 512, 64
 _CONTROL_CHARACTER = re.compile("[\x00-\x1f\x7f-\x9f]")
 

@@ -8,6 +8,7 @@ use leasehold_proto::v1::{self, Granted, acquire_response, answer::Answer};
 
 use crate::clock::Moment;
 use crate::connection::call::{INITIAL_RESEND_TIMEOUT, RetryState, ceil_millis, next_attempt_timeout};
+use crate::connection::pauses::Pauses;
 use crate::connection::retry_decision::RetryDecision;
 use crate::connection::stream::{Stream, StreamError};
 use crate::error::Error;
@@ -70,6 +71,7 @@ pub(crate) struct AcquireCall<'a> {
     retry_state: RetryState,
     /// When the current series of failed attempts began. A wait survives an outage of up to `call_timeout`.
     outage_started_at: Moment,
+    pauses: Pauses,
 }
 
 impl<'a> AcquireCall<'a> {
@@ -93,6 +95,7 @@ impl<'a> AcquireCall<'a> {
             has_logged_rate_limit: false,
             retry_state,
             outage_started_at,
+            pauses: Pauses::default(),
         }
     }
 
@@ -113,8 +116,8 @@ impl<'a> AcquireCall<'a> {
         if self.is_new() {
             self.inner.wait_for_delay(self.wait_deadline.unwrap_or_else(|| self.outage_deadline())).await;
         }
-        if self.wait != Wait::Try {
-            // The previous request got a response, possibly after a long wait, which must not count as an outage.
+        if self.wait != Wait::Try || self.has_sent_attempt {
+            // The previous request got a response, possibly after a long wait or a pause, which is no outage.
             self.outage_started_at = self.inner.clock.now();
         }
         loop {
@@ -126,7 +129,10 @@ impl<'a> AcquireCall<'a> {
                     (false, None) => Ok(RequestOutcome::NotGranted(AcquireOutcome::TimedOut)),
                 };
             }
-            let stream = self.wait_for_stream(now).await?;
+            let stream = match self.wait_for_stream(now).await {
+                Err(_) if self.resume_if_paused(self.give_up_at().max(now)) => continue,
+                stream => stream?,
+            };
             let sent_at = self.inner.clock.now();
             let wait_ms = self.wait_ms(sent_at);
             let operation = request.next_attempt(self.spec, wait_ms);
@@ -138,7 +144,16 @@ impl<'a> AcquireCall<'a> {
                 Wait::Try => ceil_millis(timeout),
                 _ => ceil_millis(self.outage_deadline().since(sent_at)),
             };
-            let pause = match with_timeout(timeout, stream.call(operation, timeout_ms)).await {
+            let result = with_timeout(timeout, stream.call(operation, timeout_ms)).await;
+            let is_result = matches!(result, Some(Ok(Answer::Acquire(_))));
+            if is_result {
+                self.pauses = Pauses::default();
+            } else if self.resume_if_paused(sent_at.after(timeout)) {
+                // The next attempt reports whether the lock was granted during the pause.
+                self.retry_state.attempts.record_unknown_outcome("this process was paused");
+                continue;
+            }
+            let pause = match result {
                 Some(Ok(answer)) => match self.handle_response(answer, &stream, sent_at)? {
                     NextStep::Done(outcome) => return Ok(outcome),
                     NextStep::RetryAfter(pause) => {
@@ -166,14 +181,30 @@ impl<'a> AcquireCall<'a> {
                     Duration::ZERO
                 }
             };
+            let due_at = self.inner.clock.now().after(pause);
             sleep(pause).await;
+            self.resume_if_paused(due_at);
         }
+    }
+
+    /// Returns whether this process was paused beyond `due_at`. If so, the call gets as much time as a new one.
+    fn resume_if_paused(&mut self, due_at: Moment) -> bool {
+        let was_paused = self.pauses.has_overrun(&self.inner.clock, due_at);
+        if was_paused {
+            self.outage_started_at = self.inner.clock.now();
+            let result_deadline = self.outage_started_at.after(TRY_LOCK.min(self.inner.options.call_timeout));
+            self.retry_deadline = self.wait_deadline.map(|end| end.max(result_deadline));
+        }
+        was_paused
+    }
+
+    fn give_up_at(&self) -> Moment {
+        self.retry_deadline.map_or(self.outage_deadline(), |end| end.min(self.outage_deadline()))
     }
 
     /// Waits for a live stream, until the retry deadline or the outage deadline, whichever is earlier.
     async fn wait_for_stream(&self, now: Moment) -> Result<Arc<Stream>, Error> {
-        let end = self.retry_deadline.map_or(self.outage_deadline(), |end| end.min(self.outage_deadline()));
-        let remaining = end.since(now);
+        let remaining = self.give_up_at().since(now);
         // Send the request even if the wait is zero, so that the node can report the validation error.
         let timeout = if self.has_sent_attempt { remaining } else { remaining.max(Duration::from_millis(1)) };
         if timeout.is_zero() {

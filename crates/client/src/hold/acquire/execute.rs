@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::clock::Moment;
+use crate::connection::pauses::with_timeout_unless_paused;
 use crate::error::Error;
 use crate::hold::acquire::call::{AcquireCall, RequestOutcome};
 use crate::hold::acquire::request::{AcquireHandle, AcquireOutcome, AcquireSpec, CancelStateSender, LeaseSpec, Wait};
@@ -30,7 +31,8 @@ async fn wait_for_background_releases(
         return Ok(());
     }
     let timeout = inner.options.call_timeout;
-    with_timeout(timeout, wait_for_releases(releases)).await.ok_or_else(|| Error::Unavailable {
+    let released = with_timeout_unless_paused(&inner.clock, timeout, wait_for_releases(releases)).await;
+    released.ok_or_else(|| Error::Unavailable {
         message: format!(
             "cannot acquire {}: an earlier background release was not confirmed within {timeout:?}; check the cluster's \
              health, and retry",

@@ -7,9 +7,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::{SessionCore, SessionOptions};
+use crate::connection::pauses::with_timeout_unless_paused;
 use crate::error::Error;
 use crate::hold::client_core::ClientCore;
-use crate::runtime::with_timeout;
 
 type SessionResult = Result<Arc<SessionCore>, Error>;
 type OpenResult = Option<SessionResult>;
@@ -48,7 +48,7 @@ impl DefaultSession {
                 }
             }
         };
-        let opened = with_timeout(timeout, opening.wait_for(Option::is_some)).await;
+        let opened = with_timeout_unless_paused(&client.inner.clock, timeout, opening.wait_for(Option::is_some)).await;
         match opened.as_ref().map(|result| result.as_deref()) {
             Some(Ok(Some(result))) => result.clone(),
             Some(Ok(None) | Err(_)) => Err(Error::Closed),

@@ -87,6 +87,10 @@ impl ClusterService for FakeClusterService {
         Err(Status::unimplemented("not used by any test"))
     }
 
+    async fn latency(&self, _: Request<v1::LatencyRequest>) -> Result<Response<v1::LatencyResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
     async fn backup(&self, _: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
         Err(Status::unimplemented("no test asks for it"))
     }

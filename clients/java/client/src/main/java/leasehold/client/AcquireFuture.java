@@ -1,52 +1,60 @@
 package leasehold.client;
 
+import static java.util.concurrent.TimeUnit.MILLISECONDS;
+
 import java.lang.ref.WeakReference;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Executor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
-import java.util.concurrent.atomic.AtomicLong;
+import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.HoldHandle;
 
 /**
  * The result of {@link LockRequest#acquireAsync}.
  *
- * <p>The JDK skips the action of a dependent stage that is already complete, for example after a timeout. If that
- * applies to all stages, no code receives the lock. The application may still read this future later, so only the
- * garbage collector can prove that the lock is unused. A lock that any code has received is never released that way.
+ * <p>An application can stop waiting in ways that this class cannot see, such as {@code anyOf} with a timer, and can
+ * also read the future much later. The future therefore completes with its lock only once code waits for it or reads
+ * it. If it is garbage-collected before that, no code can have learned of the grant, and the lock is released.
  */
 final class AcquireFuture extends CompletableFuture<HeldLock> {
-    /** Counts the reads of this future, and its dependent stages that have not been skipped. */
-    private final AtomicLong receivers = new AtomicLong();
+    /** {@code allOf} and {@code anyOf} call no method of this class, so an undelivered lock polls for them. */
+    private static final long POLL_MIN = MILLISECONDS.toNanos(1);
 
+    private static final long POLL_MAX = MILLISECONDS.toNanos(200);
+
+    /** The pending dependent stages, including that of the constructor, and the threads that wait for this future. */
+    private final AtomicInteger receivers = new AtomicInteger();
+    /** The dependent stages that completed first, for example by a timeout, and that the JDK still counts. */
     private final AtomicInteger skippedStages = new AtomicInteger();
-    /** Completes after this future. */
-    private final CompletableFuture<HeldLock> ended;
+    /** Completes when the lock is granted, or this future has completed without it. */
+    private final CompletableFuture<Void> decided = new CompletableFuture<>();
 
+    private final AtomicBoolean isDelivered = new AtomicBoolean();
     private volatile HeldLock granted;
 
-    AcquireFuture(LockRequest request, HoldHandle handle, Executor callbacks) {
-        ended = whenComplete((lock, error) -> {
+    AcquireFuture(LockRequest request, HoldHandle handle, Engine engine) {
+        whenComplete((lock, error) -> {
+            decided.complete(null);
             if (lock == null || lock != granted) {
                 handle.release(0);
             }
         });
-        receivers.set(0);
-        handle.settled().thenRunAsync(() -> deliver(request, handle), callbacks);
+        handle.settled().thenRunAsync(() -> onSettled(request, handle, engine), engine.callbacks);
     }
 
     @Override
     public <U> CompletableFuture<U> newIncompleteFuture() {
-        receivers.incrementAndGet();
+        deliver();
         var stage = new CompletableFuture<U>();
+        receivers.incrementAndGet();
         stage.whenComplete((value, error) -> {
-            if (!super.isDone()) {
-                receivers.decrementAndGet();
-                skippedStages.incrementAndGet();
-            }
+            // The JDK has already removed some kinds of stage, such as that of applyToEither.
+            int unexplained = Math.max(getNumberOfDependents() - receivers.decrementAndGet(), 0);
+            skippedStages.updateAndGet(count -> Math.min(count + 1, unexplained));
         });
         return stage;
     }
@@ -64,71 +72,110 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
     @Override
     public HeldLock get() throws InterruptedException, ExecutionException {
         receivers.incrementAndGet();
-        return super.get();
+        try {
+            deliver();
+            return super.get();
+        } finally {
+            receivers.decrementAndGet();
+        }
     }
 
     @Override
     public HeldLock get(long timeout, TimeUnit unit) throws InterruptedException, ExecutionException, TimeoutException {
         receivers.incrementAndGet();
-        return super.get(timeout, unit);
+        try {
+            deliver();
+            return super.get(timeout, unit);
+        } finally {
+            receivers.decrementAndGet();
+        }
     }
 
     @Override
     public HeldLock join() {
         receivers.incrementAndGet();
-        return super.join();
+        try {
+            deliver();
+            return super.join();
+        } finally {
+            receivers.decrementAndGet();
+        }
     }
 
     @Override
     public HeldLock getNow(HeldLock valueIfAbsent) {
-        receivers.incrementAndGet();
+        deliver();
         return super.getNow(valueIfAbsent);
     }
 
     @Override
     public boolean isDone() {
-        receivers.incrementAndGet();
+        deliver();
         return super.isDone();
     }
 
     /** Another future calls this method before it combines itself with this one. */
     @Override
     public CompletableFuture<HeldLock> toCompletableFuture() {
-        receivers.incrementAndGet();
+        deliver();
         return this;
     }
 
     @Override
     public CompletionStage<HeldLock> minimalCompletionStage() {
-        receivers.incrementAndGet();
+        deliver();
         return super.minimalCompletionStage();
     }
 
     /** Replaces the inherited timeouts, whose own dependent stage would count as the application's. */
     private CompletableFuture<HeldLock> completeWith(CompletableFuture<HeldLock> timer) {
-        timer.handle((value, timeout) -> timeout == null ? complete(value) : completeExceptionally(timeout));
-        ended.whenComplete((lock, error) -> timer.complete(null));
+        timer.handle((value, timeout) ->
+                decided.isDone() || (timeout == null ? complete(value) : completeExceptionally(timeout)));
+        decided.thenRun(() -> timer.complete(null));
         return this;
     }
 
-    private void deliver(LockRequest request, HoldHandle handle) {
+    private void onSettled(LockRequest request, HoldHandle handle, Engine engine) {
         try {
             granted = request.toHeldLock(handle);
         } catch (LeaseholdException error) {
             completeExceptionally(error);
             return;
         }
-        // Any dependent besides `ended` and the skipped stages is a receiver. This includes allOf and anyOf, which call
-        // no method of this class.
-        int skipped = skippedStages.get();
-        if (skipped > 0 && getNumberOfDependents() <= skipped + 1) {
-            abandonIfUnused(handle, new WeakReference<>(granted), receivers);
-        }
-        complete(granted);
+        decided.complete(null);
+        deliverOnDemand(new WeakReference<>(this), isDelivered, handle, engine, POLL_MIN);
     }
 
-    /** Static, because the condition must not keep this future reachable. */
-    private static void abandonIfUnused(HoldHandle handle, WeakReference<HeldLock> lock, AtomicLong receivers) {
-        handle.abandonWhen(() -> lock.refersTo(null) && receivers.get() == 0);
+    private void deliver() {
+        var lock = granted;
+        if (lock != null) {
+            isDelivered.set(true);
+            complete(lock);
+        }
+    }
+
+    /** Only the number of dependents shows {@code allOf} and {@code anyOf}. One of them is the constructor's stage. */
+    private boolean hasReceiver() {
+        return super.isDone() || receivers.get() > 1 || getNumberOfDependents() > skippedStages.get() + 1;
+    }
+
+    /** Static, because the poll must not keep the future reachable. */
+    private static void deliverOnDemand(
+            WeakReference<AcquireFuture> reference,
+            AtomicBoolean isDelivered,
+            HoldHandle handle,
+            Engine engine,
+            long delay) {
+        var future = reference.get();
+        if (future == null) {
+            if (!isDelivered.get()) {
+                handle.release(0);
+            }
+        } else if (future.hasReceiver() || !handle.isHeld()) {
+            future.deliver();
+        } else {
+            long next = Math.min(2 * delay, POLL_MAX);
+            engine.runLater(delay, () -> deliverOnDemand(reference, isDelivered, handle, engine, next));
+        }
     }
 }

@@ -3,6 +3,7 @@ package leasehold.client;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
@@ -27,17 +28,30 @@ public final class HeldLock implements AutoCloseable {
     private final Engine engine;
     private final HoldHandle handle;
     private final Map<String, Long> tokens = new LinkedHashMap<>();
-    private final AtomicBoolean isClosed = new AtomicBoolean();
+    private final AtomicBoolean isClosed;
     /** Whether an exception has already been thrown, so that {@link #close} need not report the loss. */
     private volatile boolean isLossReported;
 
     HeldLock(Engine engine, HoldHandle handle) {
         this.engine = engine;
         this.handle = handle;
+        isClosed = new AtomicBoolean();
         var granted = handle.status().tokens();
         for (int i = 0; i < granted.size(); i++) {
             tokens.put(handle.names().get(i), Long.parseUnsignedLong(granted.get(i)));
         }
+    }
+
+    private HeldLock(HeldLock whole, List<String> names) {
+        engine = whole.engine;
+        handle = whole.handle;
+        isClosed = whole.isClosed;
+        names.forEach(name -> tokens.put(name, whole.tokens.get(name)));
+    }
+
+    /** Returns a view that has the tokens of only some of the locks. */
+    HeldLock part(List<String> names) {
+        return new HeldLock(this, names);
     }
 
     /**
@@ -59,7 +73,7 @@ public final class HeldLock implements AutoCloseable {
      * is empty unless the (first) lock is exactly one permit, and the cluster has format level 5 or higher.
      */
     public OptionalInt slot() {
-        return slot(handle.names().get(0));
+        return slot(tokens.keySet().iterator().next());
     }
 
     /** Like {@link #slot()}, for one of several locks that were acquired together. */

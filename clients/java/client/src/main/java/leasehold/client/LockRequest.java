@@ -6,12 +6,13 @@ import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
-import java.util.Set;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Function;
+import java.util.stream.IntStream;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.Hold;
@@ -38,7 +39,7 @@ public final class LockRequest {
     private static final String ACTOR = "actor";
 
     private final Engine engine;
-    private final Map<ReentrantClusterLock.Key, ReentrantClusterLock.Entry> reentrantHolds;
+    private final Map<Thread, List<ReentrantClusterLock.Entry>> reentrantHolds;
     private final List<String> names;
     private final List<Object> locks;
     private final Map<String, Object> options;
@@ -50,7 +51,7 @@ public final class LockRequest {
 
     private LockRequest(
             Engine engine,
-            Map<ReentrantClusterLock.Key, ReentrantClusterLock.Entry> reentrantHolds,
+            Map<Thread, List<ReentrantClusterLock.Entry>> reentrantHolds,
             List<String> names,
             List<Object> locks,
             Map<String, Object> options,
@@ -70,7 +71,7 @@ public final class LockRequest {
 
     /** Adds a shared lock, which can have several holders at a time. */
     public LockRequest shared(String name) {
-        return withLock(name, Map.of("name", name, "mode", "shared"));
+        return withLock(name, sharedLock(name));
     }
 
     /** Adds permits of a semaphore, whose holders can have at most {@code limit} permits in total. */
@@ -133,7 +134,7 @@ public final class LockRequest {
 
     /** Returns a reentrant lock that acquires with this request. */
     public ReentrantClusterLock reentrantLock() {
-        return new ReentrantClusterLock(this, Set.copyOf(locks), reentrantHolds);
+        return new ReentrantClusterLock(this, reentrantHolds);
     }
 
     /**
@@ -189,12 +190,13 @@ public final class LockRequest {
     /**
      * Acquires the lock asynchronously. The caller must close it; {@link #callAsync} does that itself.
      *
-     * <p>The request leaves the queue if this future is cancelled or times out. If that happens only to the stages that
-     * depend on it, the lock is still acquired. Unless the future is then read, the lock is released after it has been
-     * garbage-collected, which can take long.
+     * <p>The request leaves the queue if this future is cancelled or times out. If only a {@code get}, an
+     * {@code anyOf} or a dependent stage times out, the lock is still acquired. Unless the future is then read, the
+     * lock is released after the future has been garbage-collected, which can take long: prefer {@code orTimeout}.
+     * To poll the future, use {@code isDone}, because {@code state} does not count as a read.
      */
     public CompletableFuture<HeldLock> acquireAsync() {
-        return new AcquireFuture(this, startHold(Clock.NEVER, null), engine.callbacks);
+        return new AcquireFuture(this, startHold(Clock.NEVER, null), engine);
     }
 
     /**
@@ -255,6 +257,27 @@ public final class LockRequest {
         return toAttempt(handle);
     }
 
+    List<String> names() {
+        return names;
+    }
+
+    /** Returns whether a holder of this request's locks has everything that {@code inner} requests. */
+    boolean covers(LockRequest inner) {
+        return !inner.locks.isEmpty()
+                && IntStream.range(0, inner.locks.size()).allMatch(index -> {
+                    var name = inner.names.get(index);
+                    var lock = inner.locks.get(index);
+                    return locks.contains(lock) || locks.contains(name) && lock.equals(sharedLock(name));
+                });
+    }
+
+    /** Returns a lock that this request and {@code other} cannot have at the same time. */
+    Optional<String> conflictWith(LockRequest other) {
+        return names.stream()
+                .filter(name -> other.names.contains(name) && (locks.contains(name) || other.locks.contains(name)))
+                .findFirst();
+    }
+
     long minHoldMs() {
         return (Long) options.getOrDefault(Hold.MIN_HOLD, 0L);
     }
@@ -274,6 +297,10 @@ public final class LockRequest {
         } catch (LockLostException lost) {
             result.completeExceptionally(lost);
         }
+    }
+
+    private static Object sharedLock(String name) {
+        return Map.of("name", name, "mode", "shared");
     }
 
     private LockRequest withLock(String name, Object lock) {

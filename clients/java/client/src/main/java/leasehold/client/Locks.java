@@ -259,8 +259,9 @@ public final class Locks implements AutoCloseable {
         }
 
         /**
-         * Sets how long JVM shutdown and {@link Locks#close} wait for holders to finish before they release the locks.
-         * Default: 3 s. At JVM shutdown, the period starts once Spring's own shutdown has finished.
+         * Sets how long JVM shutdown and {@link Locks#close} wait for holders to finish. Default: 3 s. At JVM
+         * shutdown, the period starts once Spring's own shutdown has finished, and a lock that is still in use
+         * afterward is left to expire.
          */
         public Builder shutdownGrace(Duration value) {
             shutdownGrace = value;

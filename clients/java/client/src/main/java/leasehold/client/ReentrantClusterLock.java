@@ -1,8 +1,10 @@
 package leasehold.client;
 
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
 import java.util.Map;
-import java.util.Set;
+import java.util.Optional;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.Lock;
@@ -10,47 +12,51 @@ import java.util.concurrent.locks.Lock;
 /**
  * A distributed lock that belongs to a thread, which can lock it again. The last {@link #unlock} releases it.
  *
- * <p>The client keeps the count, so all its reentrant locks with the same names and modes are interchangeable. The
- * options of the outermost call apply, and a re-entry with a longer minimum hold throws an
+ * <p>The client keeps the count, so all its reentrant locks with the same names and modes are interchangeable. A thread
+ * can also re-enter some of the locks that it acquired together, or an exclusive lock as shared. A wait for more than
+ * it holds, such as a shared lock as exclusive, would never end, and throws a {@link LockNotAcquiredException}. A
+ * timed {@code tryLock} returns false at once.
+ *
+ * <p>The options of the outermost call apply, and a re-entry with a longer minimum hold throws an
  * {@link IllegalArgumentException}. Re-entering a lost lock throws a {@link LockLostException}, as does the last
  * {@code unlock}. A failed re-entry leaves the count unchanged.
  */
 public final class ReentrantClusterLock implements Lock {
-    record Key(Thread thread, Set<Object> locks) {}
-
-    /** Confined to the thread of its key. */
+    /** One thread's calls for the same names and modes. Confined to that thread. */
     static final class Entry {
+        private final LockRequest request;
         private final HeldLock lock;
-        private final long minHoldMs;
+        /** The entry that acquired the locks. */
+        private final Entry outermost;
+
         private int count = 1;
 
-        private Entry(HeldLock lock, long minHoldMs) {
+        private Entry(LockRequest request, HeldLock lock, Entry outermost) {
+            this.request = request;
             this.lock = lock;
-            this.minHoldMs = minHoldMs;
+            this.outermost = outermost == null ? this : outermost;
         }
     }
 
     private final LockRequest request;
-    private final Set<Object> locks;
-    private final Map<Key, Entry> entries;
+    private final Map<Thread, List<Entry>> entriesByThread;
 
-    ReentrantClusterLock(LockRequest request, Set<Object> locks, Map<Key, Entry> entries) {
+    ReentrantClusterLock(LockRequest request, Map<Thread, List<Entry>> entriesByThread) {
         this.request = request;
-        this.locks = locks;
-        this.entries = entries;
+        this.entriesByThread = entriesByThread;
     }
 
     @Override
     public void lock() {
         if (!reenter()) {
-            enter(request.acquireUninterruptibly());
+            enter(rejectSelfWait().acquireUninterruptibly());
         }
     }
 
     @Override
     public void lockInterruptibly() throws InterruptedException {
         if (!reenterInterruptibly()) {
-            enter(request.acquire());
+            enter(rejectSelfWait().acquire());
         }
     }
 
@@ -61,15 +67,23 @@ public final class ReentrantClusterLock implements Lock {
 
     @Override
     public boolean tryLock(long time, TimeUnit unit) throws InterruptedException {
-        return reenterInterruptibly() || enter(request.tryAcquire(Duration.ofNanos(unit.toNanos(time))));
+        return reenterInterruptibly()
+                || enter(request.tryAcquire(Duration.ofNanos(ownConflict().isPresent() ? 0 : unit.toNanos(time))));
     }
 
     @Override
     public void unlock() {
         var entry = entry();
-        if (--entry.count == 0) {
-            entries.remove(key());
-            try (var lock = entry.lock) {
+        if (--entry.count > 0) {
+            return;
+        }
+        var entries = entries();
+        entries.remove(entry);
+        if (entries.isEmpty()) {
+            entriesByThread.remove(Thread.currentThread());
+        }
+        if (entries.stream().noneMatch(other -> other.outermost == entry.outermost)) {
+            try (var lock = entry.outermost.lock) {
                 lock.check(); // Nested code may have caught the first report of a loss.
             }
         }
@@ -86,8 +100,7 @@ public final class ReentrantClusterLock implements Lock {
 
     /** Returns how many times the current thread has locked this lock without unlocking it. */
     public int holdCount() {
-        var entry = entries.get(key());
-        return entry == null ? 0 : entry.count;
+        return findEntry().map(entry -> entry.count).orElse(0);
     }
 
     /** Always throws an {@link UnsupportedOperationException}. */
@@ -96,16 +109,19 @@ public final class ReentrantClusterLock implements Lock {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
     }
 
-    private Key key() {
-        return new Key(Thread.currentThread(), locks);
+    private List<Entry> entries() {
+        return entriesByThread.getOrDefault(Thread.currentThread(), List.of());
+    }
+
+    private Optional<Entry> findEntry() {
+        return entries().stream()
+                .filter(entry -> entry.request.covers(request) && request.covers(entry.request))
+                .findFirst();
     }
 
     private Entry entry() {
-        var entry = entries.get(key());
-        if (entry == null) {
-            throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
-        }
-        return entry;
+        return findEntry()
+                .orElseThrow(() -> new IllegalMonitorStateException("this thread does not hold the lock " + request));
     }
 
     private boolean reenterInterruptibly() throws InterruptedException {
@@ -116,20 +132,51 @@ public final class ReentrantClusterLock implements Lock {
     }
 
     private boolean reenter() {
-        var entry = entries.get(key());
-        if (entry != null) {
-            entry.lock.check();
-            if (request.minHoldMs() > entry.minHoldMs) {
-                throw new IllegalArgumentException("cannot re-enter " + request
-                        + " with a longer minimum hold: request it in the outermost acquire");
-            }
-            entry.count++;
+        var same = findEntry();
+        var outermost = same.map(entry -> entry.outermost)
+                .or(() -> entries().stream()
+                        .map(entry -> entry.outermost)
+                        .filter(entry -> entry.request.covers(request))
+                        .findFirst())
+                .orElse(null);
+        if (outermost == null) {
+            return false;
         }
-        return entry != null;
+        outermost.lock.check();
+        if (request.minHoldMs() > outermost.request.minHoldMs()) {
+            throw new IllegalArgumentException(
+                    "cannot re-enter " + request + " with a longer minimum hold: request it in the outermost acquire");
+        }
+        same.ifPresentOrElse(
+                entry -> entry.count++, () -> add(new Entry(request, outermost.lock.part(request.names()), outermost)));
+        return true;
+    }
+
+    /** Returns a lock of this thread behind which the request would queue. */
+    private Optional<String> ownConflict() {
+        return entries().stream()
+                .filter(entry -> entry.lock.isHeld())
+                .flatMap(entry -> request.conflictWith(entry.outermost.request).stream())
+                .findFirst();
+    }
+
+    private LockRequest rejectSelfWait() {
+        ownConflict().ifPresent(name -> {
+            var message = "waiting for " + request + " would deadlock: this thread already holds " + name
+                    + "; request all locks, in their strongest mode, in the outermost call";
+            throw new LockNotAcquiredException(new Refusal(name, List.of(), 0, Duration.ZERO, 0, message));
+        });
+        return request;
+    }
+
+    private void add(Entry entry) {
+        entriesByThread
+                .computeIfAbsent(Thread.currentThread(), thread -> new ArrayList<>())
+                .add(entry);
     }
 
     private void enter(HeldLock lock) {
-        entries.put(key(), new Entry(lock.outliveClient(), request.minHoldMs()));
+        add(new Entry(request, lock.outliveClient(), null));
     }
 
     private boolean enter(Attempt attempt) {

@@ -2,6 +2,7 @@ package leasehold.client;
 
 import static java.util.concurrent.TimeUnit.HOURS;
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.MINUTES;
 import static leasehold.client.Conditions.holderToken;
 import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -14,8 +15,10 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
+import java.util.function.Function;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
@@ -68,14 +71,24 @@ class AsyncTest {
     void onlyLockThatNoCodeCanReceiveIsReleased() throws Exception {
         var kept = new ArrayList<CompletableFuture<HeldLock>>();
         List<Consumer<CompletableFuture<HeldLock>>> receivers =
-                List.of(CompletableFuture::copy, CompletableFuture::isDone, CompletableFuture::allOf, kept::add);
+                List.of(CompletableFuture::copy, CompletableFuture::allOf, kept::add);
         var shared = locks.shared("a").ttl(Duration.ofSeconds(6));
         receivers.forEach(addReceiver -> addReceiver.accept(skipStage(shared.acquireAsync())));
         fake.makeFree("a");
-        // The second round gives the other holds a renewal after a collection.
-        for (int round = 0; round < 2; round++) {
+        // It learns of the grant only after the others have been collected.
+        var late = new ArrayList<>(List.of(shared.acquireAsync()));
+        List<Consumer<CompletableFuture<HeldLock>>> waysToGiveUp = List.of(
+                future -> skipStage(future.orTimeout(1, HOURS)),
+                future -> assertThrows(TimeoutException.class, () -> future.get(1, MILLISECONDS)),
+                future -> CompletableFuture.anyOf(
+                                future, new CompletableFuture<>().completeOnTimeout(0, 1, MILLISECONDS))
+                        .join(),
+                future -> CompletableFuture.allOf(late.remove(0)).join(),
+                CompletableFuture::isDone);
+        for (var giveUp : waysToGiveUp) {
             fake.makeBusy("b");
-            skipStage(shared.exclusive("b").acquireAsync().orTimeout(1, HOURS));
+            giveUp.accept(shared.exclusive("b").acquireAsync());
+            waitUntil(() -> locks.get("b").waiters() == 1);
             fake.makeFree("b");
             waitUntil(() -> {
                 LockSupport.parkNanos(MILLISECONDS.toNanos(200)); // Frequent collections would starve parallel tests.
@@ -83,8 +96,25 @@ class AsyncTest {
                 return locks.get("b").isFree();
             });
         }
-        assertEquals(receivers.size(), locks.get("a").holders().size());
+        assertEquals(receivers.size() + 1, locks.get("a").holders().size());
         kept.get(0).get().close();
+    }
+
+    @Test
+    void futureCompletesAfterItsTimerHasWonARace() throws Exception {
+        List<Function<CompletableFuture<HeldLock>, CompletableFuture<?>>> receivers =
+                List.of(CompletableFuture::copy, CompletableFuture::allOf);
+        for (var addReceiver : receivers) {
+            fake.makeBusy("raced");
+            var future = locks.exclusive("raced").acquireAsync();
+            var timer = new CompletableFuture<HeldLock>();
+            future.acceptEither(timer, lock -> {});
+            timer.complete(null);
+            var receiver = addReceiver.apply(future);
+            fake.makeFree("raced");
+            receiver.get(1, MINUTES);
+            future.get().close();
+        }
     }
 
     private static CompletableFuture<HeldLock> skipStage(CompletableFuture<HeldLock> future) {

@@ -2,6 +2,7 @@ package leasehold.client.internal.common;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ThreadPoolExecutor;
@@ -12,6 +13,7 @@ import java.util.concurrent.ThreadPoolExecutor;
  */
 public final class BackgroundLog {
     private static final int PENDING_MAX = 1_024;
+    private static final long FLUSH_MS_MAX = 200;
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
     private static final Executor WRITER = new ThreadPoolExecutor(
             0,
@@ -23,6 +25,13 @@ public final class BackgroundLog {
             new ThreadPoolExecutor.DiscardPolicy());
 
     private BackgroundLog() {}
+
+    /** Waits briefly for the pending messages, which a halt of the JVM would drop. */
+    public static void flush() {
+        CompletableFuture.runAsync(() -> {}, WRITER)
+                .completeOnTimeout(null, FLUSH_MS_MAX, MILLISECONDS)
+                .join();
+    }
 
     /** {@code error} may be null. */
     public static void log(System.Logger.Level level, String message, Throwable error) {

@@ -53,9 +53,9 @@ public final class Address {
     }
 
     /** Sends no more requests on the open connections. Pending responses are still accepted. */
-    void replaceConnections() {
+    void replaceConnections(boolean keepsHandshake) {
         // Keep a slow upgrade: it carries no calls while the address uses plain HTTP, and it may still succeed.
-        if (connection != null && !(isPlain && connection.isUpgrading())) {
+        if (connection != null && !(isPlain && connection.isUpgrading()) && (connection.isOpen() || !keepsHandshake)) {
             connection.retire();
         }
         synchronized (this) {

@@ -27,6 +27,8 @@ public final class Cluster {
 
     final Runnable onWebSocketOpen;
     long readServedAt;
+    /** The failure of any read since then. */
+    Failure readFailure = Failure.NONE;
 
     private final List<Host> hosts = new ArrayList<>();
     private final Consumer<Call> inMemory;
@@ -95,7 +97,7 @@ public final class Cluster {
     /** Closes each connection once its pending requests have completed. A later request reconnects. */
     public void disconnect() {
         List.copyOf(connections).forEach(Connection::retire);
-        pool.addresses().forEach(Address::replaceConnections);
+        pool.addresses().forEach(address -> address.replaceConnections(false));
     }
 
     void send(Call call, Address address) {
@@ -199,7 +201,8 @@ public final class Cluster {
     }
 
     private void reconnect(Address address) {
-        address.replaceConnections();
+        // A handshake is kept if there is another address: restarting it would add to the load that has made it slow.
+        address.replaceConnections(pool.size() > 1);
         address.host.refresh();
     }
 

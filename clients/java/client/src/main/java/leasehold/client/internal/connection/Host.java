@@ -117,6 +117,6 @@ final class Host {
         addresses.removeAll(removed);
         addresses.addAll(added);
         cluster.pool.replace(removed, added);
-        removed.forEach(Address::replaceConnections);
+        removed.forEach(address -> address.replaceConnections(false));
     }
 }

@@ -66,6 +66,7 @@ public final class Query {
     private final long waitTime;
     private final EventLoop.Timer timer;
     private long deadline;
+    private int pauseCount;
     private long backoff = BACKOFF_MIN;
     /** When to stop waiting for failed nodes, after another one has reported that it lacks the events. */
     private long gapAt = Clock.NEVER;
@@ -131,8 +132,13 @@ public final class Query {
             // The wait for a slot counts only since the last read that a node has served.
             deadline = Math.max(deadline, cluster.readServedAt + timeout);
         }
+        if (now - Constants.PAUSE > deadline && pauseCount++ < Constants.PAUSES_MAX) {
+            deadline = now + Math.min(timeout, Constants.TRY_LOCK); // It fell into a pause of this process.
+        }
         if (now >= deadline) {
-            fail("", worstFailure == Failure.NONE ? "no node responded in time" : worstFailure.toString());
+            // A read that has only waited for a slot reports what delayed the others.
+            var failure = worstFailure == Failure.NONE ? cluster.readFailure : worstFailure;
+            fail("", failure == Failure.NONE ? "no node responded in time" : failure.toString());
             return;
         }
         if (waitTime == 0 && !cluster.readSlots.acquire(this)) {
@@ -179,6 +185,7 @@ public final class Query {
     private void recordFailure(Failure failure) {
         hasFailed = true;
         worstFailure = worstFailure.merge(failure);
+        cluster.readFailure = worstFailure;
     }
 
     private void fail(String reason, String message) {
@@ -204,10 +211,12 @@ public final class Query {
             stop();
             if (response.status() == 200 && response.body().map().get(Query.this.kind.array) instanceof List) {
                 cluster.readServedAt = clock.now();
+                cluster.readFailure = Failure.NONE;
                 result.complete(response.body());
                 return;
             }
             worstFailure = worstFailure.merge(address.failure(response.describe(), Failure.Severity.BAD_RESPONSE));
+            cluster.readFailure = worstFailure;
             // A node that lacks the call or the events has not failed, but another node may have them.
             switch (response.reason()) {
                 case "REVISION_AHEAD" -> result.complete(GAP);

@@ -3,6 +3,7 @@ package leasehold.client.internal.hold;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.util.Set;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.Executor;
 import java.util.function.Consumer;
@@ -22,6 +23,12 @@ import leasehold.client.internal.selection.Constants;
  * <p>All worker threads are daemon threads, and exit after an idle timeout or when the client is closed.
  */
 public final class Engine {
+    /**
+     * How long an acquire that the JVM's shutdown ends stays blocked. The JVM has usually halted by then, so the log
+     * gets no stack trace. It cannot stay blocked for ever, because another hook may be waiting for its thread.
+     */
+    static final long SHUTDOWN_ERROR_DELAY = SECONDS.toNanos(1);
+
     private static final long TICK_INTERVAL = SECONDS.toNanos(1);
 
     public final Settings settings;
@@ -38,6 +45,7 @@ public final class Engine {
     final Permits<HoldDriver> longPollPermits = new Permits<>(() -> Constants.LONG_POLLS_MAX, HoldDriver::wake);
 
     final PendingReleases pendingReleases = new PendingReleases();
+    final SelfWaitWarning selfWaits;
     /** Null if the client has no hook. */
     final Reporter reporter;
 
@@ -68,6 +76,7 @@ public final class Engine {
                         ? Constants.STARTING_HOLDS_MAX
                         : Constants.PLAIN_STARTING_HOLDS_MAX,
                 HoldDriver::wake);
+        selfWaits = new SelfWaitWarning(this);
         ticker = loop.newTimer(this::tick);
         releaseOnExit = new ShutdownHook("leasehold-shutdown", shutdown);
         disconnectOnExit = new ShutdownHook("leasehold-disconnect", () -> loop.run(this::disconnectIfIdle));
@@ -99,13 +108,17 @@ public final class Engine {
         });
     }
 
-    /**
-     * Registers a hold and schedules its first step. Returns false, without registering the hold, if it has no timeout
-     * and the JVM is shutting down.
-     */
-    boolean add(HoldHandle hold, boolean waitsForever, Runnable start) {
-        if (isShuttingDown && waitsForever) {
-            return false;
+    /** Runs a task on a callback thread, after a delay in nanoseconds. */
+    public void runLater(long delay, Runnable task) {
+        loop.run(() -> loop.newTimer(() -> callbacks.execute(task)).setAfter(delay));
+    }
+
+    /** Registers a hold and schedules its first step. */
+    void add(HoldHandle hold, boolean blocksForever, Runnable start) {
+        if (isShuttingDown && blocksForever) {
+            var delayed = new CompletableFuture<Void>();
+            runLater(SHUTDOWN_ERROR_DELAY, () -> delayed.complete(null));
+            delayed.join();
         }
         if (isClosed || isShuttingDown) {
             throw new IllegalStateException(
@@ -115,6 +128,8 @@ public final class Engine {
         holds.add(hold);
         if (isClosed) { // A concurrent close() may have missed this hold.
             hold.abandon();
+        } else if (isShuttingDown) {
+            hold.cancelForShutdown();
         }
         loop.run(() -> {
             start.run();
@@ -123,7 +138,6 @@ public final class Engine {
             }
             startTicker();
         });
-        return true;
     }
 
     /** Must be called on the event loop. */
@@ -137,13 +151,10 @@ public final class Engine {
         }
     }
 
-    /**
-     * Rejects new holds and cancels all waits. The waiting threads stay blocked until the JVM halts, because an
-     * exception would only add noise to the log.
-     */
+    /** Rejects new holds and cancels all waits. */
     void shutDown() {
         isShuttingDown = true;
-        holds().stream().filter(HoldHandle::isWaiting).forEach(HoldHandle::cancelSilently);
+        holds().stream().filter(HoldHandle::isWaiting).forEach(HoldHandle::cancelForShutdown);
     }
 
     /** Rejects new holds and queries, and cancels the running queries. */
@@ -173,6 +184,7 @@ public final class Engine {
 
     private void stopTicker() {
         ticker.cancel();
+        selfWaits.cancel();
         disconnectOnExit.unregister();
     }
 

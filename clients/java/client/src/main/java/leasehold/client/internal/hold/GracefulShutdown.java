@@ -3,18 +3,22 @@ package leasehold.client.internal.hold;
 import java.util.Arrays;
 import java.util.Set;
 import java.util.function.Predicate;
+import java.util.regex.Pattern;
+import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.common.Clock;
 
 /**
  * Releases the locks when the JVM shuts down or the client is closed.
  *
- * <p>Application threads keep running during shutdown. Interruptible tasks are therefore interrupted, and each lock is
- * kept until its holder closes it, the holder's thread ends, or the grace period expires.
+ * <p>Application threads keep running during shutdown. Their work is therefore told to stop, and a lock is released
+ * only once that work has ended. Any other lock expires after the JVM has halted.
  */
 public final class GracefulShutdown implements Runnable {
     private static final long POLL_INTERVAL_MS = 20;
     private static final Set<String> SPRING_HOOK_NAMES =
             Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
+    private static final Set<String> JVM_THREAD_GROUPS = Set.of("system", "InnocuousThreadGroup");
+    private static final Pattern OWN_CLASSES = Pattern.compile("(java|javax|jdk|sun|com\\.sun|leasehold\\.client)\\.");
 
     private final Engine engine;
 
@@ -27,13 +31,28 @@ public final class GracefulShutdown implements Runnable {
         try {
             awaitSpringHooks();
             engine.shutDown();
-            engine.holds().stream().filter(HoldHandle::hasWork).forEach(HoldHandle::stopWork);
-            awaitHolders(GracefulShutdown::isInUse);
+            // A thread with a plain handle may finish its work undisturbed during the grace period.
+            engine.holds().stream()
+                    .filter(hold -> hold.hasWork() || hold.holderThread() == null || !isInUse(hold))
+                    .forEach(HoldHandle::stopWork);
+            awaitHolders(GracefulShutdown::mayBeInUseAtExit);
         } catch (InterruptedException interrupted) {
             // Treat an interrupt as a request to skip the rest of the grace period.
         }
         engine.rejectRequests();
-        engine.releaseAllExcept(hold -> false);
+        engine.holds().forEach(HoldHandle::stopWork);
+        engine.releaseAllExcept(GracefulShutdown::mayBeInUseAtExit);
+        for (var hold : engine.holds()) {
+            if (hold.isInUse()) {
+                BackgroundLog.log(
+                        System.Logger.Level.WARNING,
+                        "exiting without releasing " + String.join(", ", hold.names())
+                                + ", which stays held until its lease expires: a thread may still be using it. "
+                                + "Close the lock when its work ends, or raise shutdownGrace",
+                        null);
+            }
+        }
+        BackgroundLog.flush();
     }
 
     /** Implements {@code Locks.close}. */
@@ -41,7 +60,9 @@ public final class GracefulShutdown implements Runnable {
         engine.rejectRequests();
         // End the waits first, so that they are not granted the locks that this client releases.
         engine.holds().stream().filter(hold -> !hold.isInUse()).forEach(HoldHandle::abandon);
-        Predicate<HoldHandle> isRunning = hold -> hold.holderThread() != Thread.currentThread() && isInUse(hold);
+        boolean isExiting = ShutdownHook.hasShutdownBegun();
+        Predicate<HoldHandle> isRunning = hold ->
+                hold.holderThread() != Thread.currentThread() && (isExiting ? mayBeInUseAtExit(hold) : isInUse(hold));
         for (var hold : engine.holds()) {
             if (!isRunning.test(hold)) {
                 hold.abandon();
@@ -54,8 +75,8 @@ public final class GracefulShutdown implements Runnable {
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         }
-        // A plain handle is not tied to a task and may never be closed, so it is kept only for the grace period.
-        engine.releaseAllExcept(hold -> (hold.outlivesClient() || hold.hasWork()) && isRunning.test(hold));
+        // A plain handle is not tied to a task and may never be closed, so a JVM that keeps running must release it.
+        engine.releaseAllExcept(hold -> (isExiting || hold.outlivesClient() || hold.hasWork()) && isRunning.test(hold));
     }
 
     private void awaitHolders(Predicate<HoldHandle> isRunning) throws InterruptedException {
@@ -73,6 +94,32 @@ public final class GracefulShutdown implements Runnable {
                 thread.join();
             }
         }
+    }
+
+    /** A plain handle is not bound to the thread that acquired it, so any thread of the application may be using it. */
+    private static boolean mayBeInUseAtExit(HoldHandle hold) {
+        if (hold.isScoped() || !hold.isInUse()) {
+            return isInUse(hold);
+        }
+        return hold.holderThread() != null && isInUse(hold)
+                || Thread.getAllStackTraces().entrySet().stream()
+                        .anyMatch(thread -> runsApplication(thread.getKey(), thread.getValue()));
+    }
+
+    /** The threads of the JVM itself have no Java frames, or belong to the system's thread groups. */
+    private static boolean runsApplication(Thread thread, StackTraceElement[] stack) {
+        var group = thread.getThreadGroup();
+        return stack.length > 0
+                && group != null
+                && !JVM_THREAD_GROUPS.contains(group.getName())
+                && thread != Thread.currentThread()
+                && (!thread.getName().startsWith("leasehold-") || runsCallback(stack))
+                && !hasEnded(thread);
+    }
+
+    private static boolean runsCallback(StackTraceElement[] stack) {
+        return Arrays.stream(stack)
+                .anyMatch(frame -> !OWN_CLASSES.matcher(frame.getClassName()).lookingAt());
     }
 
     private static boolean isInUse(HoldHandle hold) {

@@ -65,13 +65,17 @@ public final class Hold {
     private HoldRequest lastCompleted;
 
     private long sendAt;
-    /** When the first request was sent. Until then, when the hold was created. */
+    /** When the first request was sent, or the last pause ended. Until then, when the hold was created. */
     private long startedAt;
 
     private int requestCount;
     private int holdRequestCount;
 
     private boolean isResponsive;
+    /** The pauses since the last response. */
+    private int pauseCount;
+    /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
+    private boolean isStateStale;
 
     /** When to stop retrying the release, because any grant for this id has expired by then. */
     private long releaseDeadline;
@@ -242,6 +246,19 @@ public final class Hold {
         }
     }
 
+    /** Handles a pause of this process, which is no evidence about the nodes. */
+    void onPause(long now) {
+        if (state == State.WAITING && pauseCount++ < Constants.PAUSES_MAX) {
+            startedAt = now;
+            retries.reset();
+            retries.wasSilent = true; // A connection attempt from before the pause may be about to time out.
+            isStateStale = now >= spec.deadline();
+            if (isStateStale || overdueRequest(now) != null) {
+                resendAt(now);
+            }
+        }
+    }
+
     /** Reports that the next request goes to another address than the one that responded last. */
     void onAddressChanged() {
         isResponsive &= current != null;
@@ -264,7 +281,7 @@ public final class Hold {
     private void checkDeadlines(long now) {
         if (state == State.HELD && now >= localDeadline) {
             end(State.LOST, "expired", now);
-        } else if (isQueued() && retries.isEmpty() && now >= spec.deadline()) {
+        } else if (isQueued() && retries.isEmpty() && !isStateStale && now >= spec.deadline()) {
             end(State.REFUSED, "timeout", now);
         } else if (state == State.WAITING && now >= giveUpAt()) {
             end(State.FAILED, "unreachable", now);
@@ -283,8 +300,8 @@ public final class Hold {
             return isAwaitingRelease ? Math.min(firstAttemptEnd, startedAt + Constants.UNREACHABLE) : Clock.NEVER;
         }
         boolean hasEveryAddressFailed = retries.hasEveryAddressFailed(addressCount) && inFlight.isEmpty();
-        return Math.min(
-                isQueued() || hasEveryAddressFailed ? spec.deadline() : firstAttemptEnd, retries.unreachableAt());
+        boolean endsWithWait = isQueued() && !isStateStale || hasEveryAddressFailed;
+        return Math.min(endsWithWait ? spec.deadline() : firstAttemptEnd, retries.unreachableAt());
     }
 
     /** At least one release is sent: lease time stops during a cluster outage, so the locks may still be held. */
@@ -329,7 +346,7 @@ public final class Hold {
                 body.put("token", tokens.get(0));
             }
             if (spec.shouldWait() || wasGranted()) {
-                wait = isResponsive && mayLongPoll && !hasEnded() ? spec.pollInterval() : 0;
+                wait = isResponsive && mayLongPoll && !isStateStale && !hasEnded() ? spec.pollInterval() : 0;
                 body.put("wait_ms", NANOSECONDS.toMillis(wait));
             }
             if (!hasEnded()) {
@@ -437,6 +454,10 @@ public final class Hold {
         }
         isResponsive = true;
         retries.reset();
+        if (request.sentAt() >= startedAt) {
+            pauseCount = 0;
+            isStateStale = false;
+        }
         if (request == current) {
             current = null;
             lastCompleted = request;

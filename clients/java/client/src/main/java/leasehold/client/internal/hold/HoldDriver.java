@@ -9,6 +9,7 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import leasehold.client.internal.common.BackgroundLog;
+import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Entropy;
 import leasehold.client.internal.common.EventLoop;
 import leasehold.client.internal.common.Fields;
@@ -40,7 +41,9 @@ final class HoldDriver {
     /** Null if the client has no hook. */
     private final Reporter.Tracker tracker;
 
-    private EventLoop.Timer selfWaitCheck;
+    /** When {@link #timer} is due. */
+    private long wakeAt = Clock.NEVER;
+
     private Hold hold;
     /** The address that sent the last response. */
     private Address responder;
@@ -118,7 +121,7 @@ final class HoldDriver {
     }
 
     private void advance() {
-        long now = handle.applyUserEvents(hold);
+        long now = applyEvents();
         if (handle.isLockNeeded()
                 && hold.state() == State.LOST
                 && !hold.wasGranted()
@@ -153,9 +156,21 @@ final class HoldDriver {
         if (hold.isFinished()) {
             timer.cancel();
         } else {
-            timer.setAt(hold.state() == State.HELD ? Math.min(hold.wakeAt(), handle.timeLimit()) : hold.wakeAt());
+            long dueAt = hold.state() == State.HELD ? Math.min(hold.wakeAt(), handle.timeLimit()) : hold.wakeAt();
+            wakeAt = Math.max(dueAt, now);
+            timer.setAt(dueAt);
         }
         publish();
+    }
+
+    /** Applies a pause of this process, and what other threads have flagged. Returns the current time. */
+    private long applyEvents() {
+        long now = handle.applyUserEvents(hold);
+        if (now - Constants.PAUSE > wakeAt) {
+            wakeAt = Clock.NEVER;
+            hold.onPause(now);
+        }
+        return now;
     }
 
     /** Decides whether the first request may be sent. */
@@ -235,10 +250,8 @@ final class HoldDriver {
         if (tracker != null) {
             tracker.update(hold, engine.clock.now());
         }
-        if (hold.isQueued() && selfWaitCheck == null && handle.holderThread() != null) {
-            selfWaitCheck = SelfWaitWarning.schedule(engine, handle);
-        } else if (!hold.isQueued() && selfWaitCheck != null) {
-            selfWaitCheck.cancel();
+        if (hold.isQueued()) {
+            engine.selfWaits.schedule();
         }
         if (hold.isFinished()) {
             isRemoved = true;
@@ -288,7 +301,7 @@ final class HoldDriver {
             calls.remove(this);
             // The delay is not read at every step, so that other holds cannot keep postponing this one.
             hold.notBefore = engine.cluster.notBefore();
-            return handle.applyUserEvents(hold);
+            return applyEvents();
         }
     }
 }

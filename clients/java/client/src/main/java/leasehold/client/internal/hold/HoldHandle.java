@@ -7,7 +7,6 @@ import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
-import java.util.function.BooleanSupplier;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.hold.Hold.State;
@@ -19,6 +18,12 @@ import leasehold.client.internal.selection.Constants;
  */
 public final class HoldHandle {
     public final Interrupter interrupter = new Interrupter();
+
+    final long createdAt;
+    /** Confined to the event loop, like {@link #isSelfWaitLogged}. */
+    long grantedAt = Clock.NEVER;
+
+    boolean isSelfWaitLogged;
 
     private final Engine engine;
     private final List<String> names;
@@ -32,12 +37,11 @@ public final class HoldHandle {
     private volatile boolean isLockNeeded = true;
     private volatile boolean isExpired;
     private volatile boolean isAbandoned;
-    private volatile boolean suppressesResult;
+    private boolean suppressesResult;
     private volatile long releaseDelay;
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
     private volatile boolean isScoped;
-    private volatile BooleanSupplier shouldAbandon = () -> false;
     /** When the locks expire in spite of renewals. */
     private volatile long timeLimit = Clock.NEVER;
 
@@ -58,12 +62,10 @@ public final class HoldHandle {
         this.engine = engine;
         this.names = names;
         this.holderThread = holderThread;
-        long deadline = Math.min(engine.clock.now() + (timeout > 0 ? timeout : Constants.TRY_LOCK), Clock.NEVER);
+        createdAt = engine.clock.now();
+        long deadline = Math.min(createdAt + (timeout > 0 ? timeout : Constants.TRY_LOCK), Clock.NEVER);
         driver = new HoldDriver(engine, this, new HoldSpec(fields, ttl, timeout > 0, deadline));
-        if (!engine.add(this, timeout == Clock.NEVER, driver::start)) {
-            suppressesResult = true;
-            finished.countDown();
-        }
+        engine.add(this, timeout == Clock.NEVER && holderThread != null, driver::start);
     }
 
     public List<String> names() {
@@ -100,7 +102,18 @@ public final class HoldHandle {
      */
     public boolean awaitFinished(long timeout) {
         try {
-            return finished.await(timeout, NANOSECONDS);
+            // A timeout that falls into a pause of this process starts again.
+            for (int pauses = 0; ; pauses++) {
+                long startedAt = System.nanoTime();
+                if (finished.await(timeout, NANOSECONDS)) {
+                    return true;
+                }
+                if (timeout <= 0
+                        || System.nanoTime() - startedAt - Constants.PAUSE <= timeout
+                        || pauses == Constants.PAUSES_MAX) {
+                    return false;
+                }
+            }
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
             return true;
@@ -174,10 +187,17 @@ public final class HoldHandle {
         release(0);
     }
 
-    /** Cancels the wait without waking the waiting thread. */
-    void cancelSilently() {
-        suppressesResult = true;
-        release(0);
+    /** Cancels the wait, and wakes the waiting thread after {@link Engine#SHUTDOWN_ERROR_DELAY}. */
+    void cancelForShutdown() {
+        engine.loop.run(() -> {
+            if (status.state() == State.WAITING) {
+                suppressesResult = true;
+                release(0); // A grant that arrives from now on is ignored.
+                engine.runLater(Engine.SHUTDOWN_ERROR_DELAY, () -> settled.complete(null));
+            } else {
+                stopWork(); // It has just been granted.
+            }
+        });
     }
 
     public void expireAfter(long delay) {
@@ -198,6 +218,10 @@ public final class HoldHandle {
     /** Declares that the locks belong to a task that releases them when it ends. */
     public void markScoped() {
         isScoped = true;
+    }
+
+    boolean isScoped() {
+        return isScoped;
     }
 
     /** Returns whether running work will release the locks after it has been notified of a loss. */
@@ -237,11 +261,6 @@ public final class HoldHandle {
         }
     }
 
-    /** Releases the locks once the condition is true. The event loop checks it before each renewal. */
-    public void abandonWhen(BooleanSupplier condition) {
-        shouldAbandon = condition;
-    }
-
     boolean isLockNeeded() {
         return isLockNeeded;
     }
@@ -252,9 +271,6 @@ public final class HoldHandle {
 
     /** Applies any expiry or release that other threads have flagged. Returns the current time. */
     long applyUserEvents(Hold hold) {
-        if (shouldAbandon.getAsBoolean()) {
-            abandon();
-        }
         long now = engine.clock.now();
         if (isExpired || now >= timeLimit) {
             hold.expire(now);
@@ -267,14 +283,16 @@ public final class HoldHandle {
     }
 
     void publish(HoldStatus newStatus, boolean confirmed) {
+        if (grantedAt == Clock.NEVER && newStatus.state() == State.HELD) {
+            grantedAt = engine.clock.now();
+        }
         status = newStatus;
         isReleaseConfirmed = confirmed;
     }
 
     /** Wakes the threads that wait for the published status. */
     void wakeWaiters(boolean isFinished) {
-        if (status.state() != State.WAITING
-                && (!suppressesResult || !status.tokens().isEmpty())) {
+        if (status.state() != State.WAITING && !suppressesResult) {
             settled.complete(null);
         }
         if (isFinished) {

@@ -12,6 +12,15 @@ final class ShutdownHook {
         thread = new Thread(null, task, name, 0, false);
     }
 
+    static boolean hasShutdownBegun() {
+        try {
+            Runtime.getRuntime().removeShutdownHook(Thread.currentThread());
+            return false;
+        } catch (IllegalStateException shuttingDown) {
+            return true;
+        }
+    }
+
     void register() {
         if (!isRegistered) {
             try {

@@ -30,6 +30,8 @@ public final class Constants {
     public static final long UNREACHABLE = SECONDS.toNanos(10);
     public static final long TRY_LOCK = SECONDS.toNanos(3);
     public static final long RELEASE_WAIT = SECONDS.toNanos(3);
+    public static final long PAUSE = MILLISECONDS.toNanos(100);
+    public static final int PAUSES_MAX = 3;
 
     public static final int PENDING_RELEASES_MAX = 4_096;
     public static final int STARTING_HOLDS_MAX = 1_024;

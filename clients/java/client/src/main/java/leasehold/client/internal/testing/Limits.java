@@ -8,9 +8,8 @@ import java.util.stream.Stream;
 import leasehold.client.LockMode;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.hold.Hold;
-import leasehold.client.internal.hold.Settings;
 
-/** Validates requests as a node with the default limits does. */
+/** Validates requests against the widest limits that a cluster can have. */
 final class Limits {
     private static final int LOCKS_MAX = 64;
     private static final int NAME_BYTES_MAX = 512;
@@ -18,7 +17,8 @@ final class Limits {
     private static final int ACTOR_BYTES_MAX = 128;
     private static final int METADATA_BYTES_MAX = 1_024;
     private static final int VALUE_BYTES_MAX = 4_096;
-    private static final long LOCK_DELAY_MS_MAX = 60_000;
+    private static final long LOCK_DELAY_MS_MAX = 3_600_000;
+    private static final long MIN_HOLD_MS_MAX = 30 * 86_400_000L;
 
     private Limits() {}
 
@@ -32,7 +32,7 @@ final class Limits {
                 checkSize("metadata", request.string("metadata"), METADATA_BYTES_MAX),
                 checkSize("value", request.string("value"), VALUE_BYTES_MAX),
                 checkRange("lock_delay_ms", request.number("lock_delay_ms"), 0, LOCK_DELAY_MS_MAX),
-                checkRange(Hold.MIN_HOLD, request.number(Hold.MIN_HOLD), 0, Settings.TTL_MAX.toMillis()));
+                checkRange(Hold.MIN_HOLD, request.number(Hold.MIN_HOLD), 0, MIN_HOLD_MS_MAX));
         return errors.filter(error -> !error.isEmpty()).findFirst().orElse("");
     }
 

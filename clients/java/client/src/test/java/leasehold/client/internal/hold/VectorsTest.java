@@ -82,6 +82,12 @@ class VectorsTest {
                 case "clock" -> {
                     monotonic += (long) asObject(arguments).get("monotonic_ms");
                     wall += (long) asObject(arguments).get("wall_ms");
+                    if (asObject(arguments).containsKey("paused")) {
+                        hold.onPause(clock.now());
+                    }
+                    if (asObject(arguments).containsKey("unpolled")) {
+                        return;
+                    }
                 }
                 case "linger" -> hold.mayLongPoll = (boolean) arguments;
                 case "delay_ms" -> hold.notBefore = clock.now() + MILLISECONDS.toNanos((long) arguments);
