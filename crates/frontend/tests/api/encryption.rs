@@ -35,10 +35,18 @@ fn crypto_provider() -> Arc<CryptoProvider> {
 
 /// Connects as a client that has only the cluster's CA certificate.
 async fn connect_tls(secrets: &[ClusterSecret], address: SocketAddr) -> TlsStream<TcpStream> {
+    connect_tls_with(crypto_provider(), secrets, address).await
+}
+
+async fn connect_tls_with(
+    provider: Arc<CryptoProvider>,
+    secrets: &[ClusterSecret],
+    address: SocketAddr,
+) -> TlsStream<TcpStream> {
     let mut roots = RootCertStore::empty();
     let authority = ca_certificates_pem(secrets).unwrap();
     roots.add(CertificateDer::from_pem_slice(authority.as_bytes()).unwrap()).unwrap();
-    let config = ClientConfig::builder_with_provider(crypto_provider()).with_safe_default_protocol_versions().unwrap();
+    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
     let config = config.with_root_certificates(roots).with_no_client_auth();
     let tcp = connect(address).await;
     with_timeout(TlsConnector::from(Arc::new(config)).connect(ServerName::from(address.ip()), tcp)).await.unwrap()
@@ -49,6 +57,19 @@ async fn acquire_over_tls(server: &Server, secrets: &[ClusterSecret], name: &str
     let endpoint = Endpoint::from_shared(format!("http://{}", server.grpc_addr)).unwrap();
     let mut client = LockServiceClient::new(with_timeout(dialer.connect(&endpoint)).await.unwrap());
     expect_granted(with_timeout(client.acquire(acquire_request(name, None))).await.unwrap().into_inner());
+}
+
+/// P-384 is so slow that 2,000 clients that reconnect with it lose their locks.
+#[tokio::test]
+async fn key_exchange_uses_p384_only_if_client_has_nothing_else() {
+    use ring::kx_group::{SECP256R1, SECP384R1, X25519};
+    let (server, secrets) = start_tls_server().await;
+    for kx_groups in [vec![X25519, SECP256R1, SECP384R1], vec![SECP256R1, SECP384R1], vec![SECP384R1]] {
+        let expected = kx_groups[0].name();
+        let provider = Arc::new(CryptoProvider { kx_groups, ..Arc::unwrap_or_clone(crypto_provider()) });
+        let stream = connect_tls_with(provider, &secrets, server.http_addr).await;
+        assert_eq!(stream.get_ref().1.negotiated_key_exchange_group().unwrap().name(), expected);
+    }
 }
 
 #[tokio::test]

@@ -17,7 +17,6 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, Re
 use tokio::net::TcpStream;
 use tokio::task::unconstrained;
 use tokio::time::timeout;
-use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 use super::IoPoll;
@@ -125,7 +124,7 @@ impl TlsPort {
         if !is_eof && first == [TLS_HANDSHAKE_BYTE] {
             let address = tcp.local_addr().ok().map(|address| address.ip());
             let config = self.policy.tls.configs().server_config(self.protocol, address);
-            let stream = timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(transport(tcp))).await??;
+            let stream = timeout(HANDSHAKE_TIMEOUT, Box::pin(config.accept(transport(tcp)))).await??;
             return Ok(Socket::Encrypted(Box::new(stream)));
         }
         if !is_eof {

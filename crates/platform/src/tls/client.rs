@@ -14,6 +14,14 @@ use super::verify::{CertificateVerifier, NamePolicy, describe_roots};
 use super::{CertificateFiles, ca_certificates_pem, crypto_provider, files};
 use crate::settings;
 
+/// Returns whether both PEM files have CAs, and `pem` trusts each name and key that `other` does.
+pub fn has_all_authorities_of(pem: &[u8], other: &[u8]) -> bool {
+    let (Ok(own), Ok(other_roots)) = (files::parse_roots(pem), files::parse_roots(other)) else { return false };
+    // A file that also has a key, or an invalid certificate, is more than a list of CAs.
+    String::from_utf8_lossy(other).matches("-----BEGIN").count() == other_roots.len()
+        && other_roots.roots.iter().all(|root| own.roots.contains(root))
+}
+
 /// A client's trust roots and optional certificate. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientTls(pub(crate) Arc<ClientConfig>);

@@ -13,6 +13,7 @@ mod expiry;
 mod files;
 mod foreign;
 mod node;
+mod port_config;
 mod secret;
 mod self_check;
 mod source;
@@ -22,7 +23,7 @@ use std::sync::Arc;
 
 use rustls::crypto::{CryptoProvider, ring};
 
-pub use self::client::ClientTls;
+pub use self::client::{ClientTls, has_all_authorities_of};
 pub(crate) use self::error_messages::describe_tls_error;
 pub use self::files::CertificateFiles;
 pub use self::foreign::{ForeignTls, Verification};
@@ -32,7 +33,9 @@ pub use self::secret::{ClusterSecret, parse_secrets, read_secrets};
 
 #[expect(deprecated, reason = "the recommended provider needs more than a C compiler to build")]
 fn crypto_provider() -> Arc<CryptoProvider> {
-    Arc::new(ring::default_provider())
+    // A client sends a key for the first group. `PortConfig` explains why that is not P-384.
+    let kx_groups = vec![ring::kx_group::X25519, ring::kx_group::SECP256R1, ring::kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
 }
 
 /// Returns the CA certificates of the secrets in PEM format. They are sufficient to verify the cluster's nodes, but not

@@ -19,6 +19,7 @@ use super::certificates::{CERTIFICATE_LIFETIME, CertificateIssuer, PEER_VERIFICA
 use super::crypto_provider;
 use super::expiry::parse_not_after;
 use super::files::{self, CertificateFiles};
+use super::port_config::PortConfig;
 use super::secret::{ClusterSecret, read_secrets};
 use super::source::{CertificateSource, KeyMaterial};
 use super::verify::{CertificateVerifier, NamePolicy, OptionalClientVerifier, PeerVerifier, describe_roots};
@@ -66,10 +67,10 @@ pub(crate) struct VerifiedChain {
 
 /// The rustls configuration for each port and for outgoing peer connections.
 pub(crate) struct TlsConfigs {
-    grpc: Arc<ServerConfig>,
-    http: Arc<ServerConfig>,
-    redis: Arc<ServerConfig>,
-    peer_server: Arc<ServerConfig>,
+    grpc: PortConfig,
+    http: PortConfig,
+    redis: PortConfig,
+    peer_server: PortConfig,
     pub(crate) peer_client: Arc<ClientConfig>,
     node_verifier: Arc<PeerVerifier>,
     /// `None` if the certificate is loaded from a file.
@@ -243,18 +244,22 @@ impl TlsConfigs {
             name_policy,
             fixed_time,
         };
-        let port = |protocols: &[&str], clients: Arc<dyn ClientCertVerifier>| {
-            let config = ServerConfig::builder_with_provider(Arc::clone(&provider));
-            let config = config.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients);
-            let mut config = config.with_cert_resolver(Arc::clone(&server));
-            config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
-            Ok::<_, rustls::Error>(config)
+        let port = |protocols: &[&str], clients: Arc<dyn ClientCertVerifier>, may_resume: bool| {
+            PortConfig::new(|provider| {
+                let config = ServerConfig::builder_with_provider(provider);
+                let config = config.with_safe_default_protocol_versions()?.with_client_cert_verifier(clients.clone());
+                let mut config = config.with_cert_resolver(Arc::clone(&server));
+                config.alpn_protocols = protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
+                if !may_resume {
+                    config.session_storage = Arc::new(NoServerSessionStorage {});
+                    config.send_tls13_tickets = 0;
+                }
+                Ok(config)
+            })
         };
         let node_verifier = Arc::new(PeerVerifier::new(verifier())?);
-        let mut peers = port(&["h2"], node_verifier.clone())?;
         // Disable session resumption, which would let a node that is no longer trusted skip verification.
-        peers.session_storage = Arc::new(NoServerSessionStorage {});
-        peers.send_tls13_tickets = 0;
+        let peer_server = port(&["h2"], node_verifier.clone(), false)?;
         let peer_client = ClientConfig::builder_with_provider(Arc::clone(&provider));
         let peer_client = peer_client.with_safe_default_protocol_versions()?.dangerous();
         let mut peer_client =
@@ -264,11 +269,11 @@ impl TlsConfigs {
         Ok(Self {
             // Advertise HTTP/2 through ALPN, so that clients that offer both HTTP versions choose it. Some clients
             // reject a server that does not negotiate ALPN.
-            grpc: Arc::new(port(&["h2"], Arc::new(OptionalClientVerifier(Arc::clone(&node_verifier))))?),
+            grpc: port(&["h2"], Arc::new(OptionalClientVerifier(Arc::clone(&node_verifier))), true)?,
             // No client certificates: a browser would prompt for one, and then also send it on cross-site requests.
-            http: Arc::new(port(&["http/1.1"], WebPkiClientVerifier::no_client_auth())?),
-            redis: Arc::new(port(&[], WebPkiClientVerifier::no_client_auth())?),
-            peer_server: Arc::new(peers),
+            http: port(&["http/1.1"], WebPkiClientVerifier::no_client_auth(), true)?,
+            redis: port(&[], WebPkiClientVerifier::no_client_auth(), true)?,
+            peer_server,
             peer_client: Arc::new(peer_client),
             node_verifier,
             issuer: None,
@@ -277,11 +282,11 @@ impl TlsConfigs {
     }
 
     /// Returns the configuration for a connection accepted on the local address `address`.
-    pub(crate) fn server_config(&self, protocol: Protocol, address: Option<IpAddr>) -> Arc<ServerConfig> {
+    pub(crate) fn server_config(&self, protocol: Protocol, address: Option<IpAddr>) -> PortConfig {
         if let (Some(issuer), Some(address)) = (&self.issuer, address) {
             issuer.add_local_address(address);
         }
-        Arc::clone(match protocol {
+        PortConfig::clone(match protocol {
             Protocol::Grpc => &self.grpc,
             Protocol::Http => &self.http,
             Protocol::Redis => &self.redis,
