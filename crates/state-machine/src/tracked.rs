@@ -76,15 +76,18 @@ impl LockHistory<GrantRecords> {
         self.failure_streak.map_or(self.last_released_unix_ms, |streak| streak.last_success_unix_ms)
     }
 
-    /// Returns whether the newest run that has ended was not a success. Cancelled and converted grants end no run.
+    /// Returns whether the run that ended last was not a success. Cancelled and converted grants end no run.
     #[must_use]
     pub fn has_last_run_failed(&self) -> bool {
-        let has_failed = |record: HistoryRecord| match record.end?.reason {
-            LossReason::Released | LossReason::LeaseClosed => Some(self.exit_statuses.contains_key(&record.granted?.0)),
-            LossReason::Expired | LossReason::Forced => Some(true),
-            LossReason::Cancelled | LossReason::Converted => None,
-        };
-        self.grants.iter().rev().find_map(has_failed).unwrap_or(self.failure_streak.is_some())
+        let ends = self.grants.iter().filter_map(|record| record.end);
+        let runs = ends.filter(|end| !matches!(end.reason, LossReason::Cancelled | LossReason::Converted));
+        // A long run can end after newer ones have displaced its record, but every release updates the streak.
+        match runs.max_by_key(|end| end.unix_ms) {
+            Some(RecordEnd { reason: LossReason::Expired | LossReason::Forced, unix_ms, .. }) => {
+                self.failure_streak.is_some() || self.last_released_unix_ms.is_none_or(|released| released <= unix_ms)
+            }
+            _ => self.failure_streak.is_some(),
+        }
     }
 
     /// Returns whether the history was deleted, and the row only records that the name is confidential.

@@ -1,5 +1,7 @@
 //! Lists the tracked locks.
 
+use std::cmp::Reverse;
+
 use leasehold_proto::v1;
 use leasehold_state_machine::TrackedLockView;
 
@@ -66,6 +68,9 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
     let last_success_unix_ms = history.last_success_unix_ms();
     let ms_since = |unix_ms: Option<u64>| now_unix_ms.saturating_sub(unix_ms.unwrap_or(history.since_unix_ms));
     let exceeds = |ms: u64, threshold_ms: u64| threshold_ms > 0 && ms > threshold_ms;
+    // Runs can overlap, so the last one to end need not have the highest token.
+    let mut records: Vec<_> = history.grants.iter().rev().collect();
+    records.sort_by_key(|record| Reverse(record.end.as_ref().map_or(u64::MAX, |end| end.unix_ms)));
     v1::TrackedLock {
         owner: lock.holders.first().map(|holder| holder.owner.clone()).unwrap_or_default(),
         namespace: lock.namespace,
@@ -87,6 +92,6 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
         last_run_failed: history.has_last_run_failed(),
         held_too_long: exceeds(held_ms, pattern.held_max_ms),
         waiting_too_long: exceeds(longest_wait_ms, pattern.wait_max_ms),
-        runs: history.grants.iter().rev().take(runs).map(|record| convert::recorded_entry(history, &record)).collect(),
+        runs: records.iter().take(runs).map(|record| convert::recorded_entry(history, record)).collect(),
     }
 }

@@ -92,6 +92,30 @@ fn exit_status_is_recorded_from_level_6() {
 }
 
 #[test]
+fn last_run_is_the_one_that_ended_last() {
+    let cluster = Cluster::start();
+    cluster.run(["track", "job"]).expect_success();
+    let job = |script: &str| {
+        let mut job = cluster.command(["lock", "job", "--permits", "1", "--limit", "2", "--", "sh", "-c", script]);
+        job.current_dir(&cluster.dir);
+        job
+    };
+    for (slow_status, quick_status, has_failed) in [(3, 0, true), (0, 3, false)] {
+        let file = |name| cluster.dir.path().join(format!("{name}{slow_status}"));
+        let script = format!(
+            "touch started{slow_status}; until [ -e end{slow_status} ]; do sleep 0.05; done; exit {slow_status}"
+        );
+        let slow = BackgroundProcess::start(&mut job(&script));
+        eventually("the slow run has started", || file("started").exists());
+        assert_eq!(run(&mut job(&format!("exit {quick_status}"))).code, quick_status);
+        std::fs::write(file("end"), "").unwrap();
+        assert_eq!(slow.wait().code, slow_status);
+        let table = cluster.run(["tracked"]).stdout;
+        assert_eq!(table.contains("last run failed"), has_failed, "{table}");
+    }
+}
+
+#[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn interrupted_job_is_not_a_success() {
     let cluster = Cluster::start();
