@@ -43,6 +43,7 @@ pub use {
     metrics::{ALL_APIS, Api},
 };
 
+pub use activity::cpu_wait::measure_cpu_wait;
 pub use error::CallError;
 pub use grant_log::GRANT_LOG_TARGET;
 pub use options::{

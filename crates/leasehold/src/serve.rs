@@ -193,6 +193,7 @@ impl RunningNode {
             info!(grpc = grpc.map(display), http = http.map(display), app_id, "Dapr-only listener started");
         }
         let frontend = runtime::spawn(frontend.run(served, node.clone(), stop_token.clone()));
+        runtime::spawn(leasehold_frontend::measure_cpu_wait());
         let (task_notifier, task_node, task_stop) = (Arc::clone(&notifier), node.clone(), stop_token.clone());
         runtime::spawn(async move { task_notifier.report_status(&task_node, &task_stop).await });
         Ok(Self { node, frontend, stop_token, notifier })

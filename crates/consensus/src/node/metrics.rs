@@ -61,7 +61,30 @@ pub struct NodeMetrics {
     pub disk: Option<DiskUsage>,
 }
 
+/// The part of [`NodeMetrics`] that explains the latency of writes.
+#[derive(Debug, Clone)]
+pub struct WriteTimings {
+    pub log_sync: HistogramSnapshot,
+    pub disk_stall: Duration,
+    pub commit: HistogramSnapshot,
+    pub heartbeats: BTreeMap<NodeNumber, HistogramSnapshot>,
+    pub round_trips: BTreeMap<NodeNumber, Duration>,
+}
+
 impl Node {
+    /// Unlike [`Node::metrics`], this does not wait for the disk.
+    #[must_use]
+    pub fn write_timings(&self) -> WriteTimings {
+        let instance = self.instance();
+        WriteTimings {
+            log_sync: instance.log.sync_durations(),
+            disk_stall: instance.stalls.progress().disk_stall,
+            commit: instance.leadership.commit_latency.snapshot(),
+            heartbeats: instance.network.peer_stats.latency_by_node(),
+            round_trips: instance.transport.links.stats().round_trips,
+        }
+    }
+
     /// Returns this node's wall-clock time.
     #[must_use]
     pub fn unix_ms(&self) -> u64 {

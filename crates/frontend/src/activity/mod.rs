@@ -5,6 +5,7 @@
 //!
 //! Every table has a fixed limit. Together they stay below 8 MiB, even if all names have the maximum length.
 
+pub(crate) mod cpu_wait;
 pub(crate) mod latency;
 mod reports;
 mod sketch;

@@ -28,6 +28,7 @@ mod generated_ids;
 mod history;
 mod hold;
 mod hold_subscribers;
+mod latency;
 mod lease;
 mod limits;
 mod list_scope;
@@ -130,6 +131,8 @@ pub(crate) struct CallHandler {
     activity: Mutex<Activity>,
     activity_hasher: FixedState,
     trends: Mutex<Trends>,
+    /// The totals at the start of the previous step and of the current one.
+    latency_steps: Mutex<[latency::Totals; 2]>,
     /// By namespace and name, for tracked locks only.
     failed_tries: Mutex<BTreeMap<(String, String), FailedTries>>,
     pub(crate) quotas: Quotas,
@@ -163,6 +166,7 @@ impl CallHandler {
         let activity_hasher = FixedState::with_seed(random::rng().random());
         let started_at = Clock::system().monotonic();
         let trends = Mutex::new(Trends::new(trends::take_reading(&node, 0)));
+        let totals = latency::Totals::read(&node, &node.write_timings(), 0);
         let calls = Arc::new(Self {
             node,
             options,
@@ -181,6 +185,7 @@ impl CallHandler {
             activity: Mutex::new(Activity::new(&activity_hasher, started_at)),
             activity_hasher,
             trends,
+            latency_steps: Mutex::new([totals.clone(), totals]),
             failed_tries: Mutex::default(),
             quotas,
             started_at,

@@ -20,6 +20,8 @@ pub(super) const REDIS_ASSIGNMENTS: &[u8] = b"redis-assignments:";
 pub(super) const TOP: &[u8] = b"top";
 /// The response is a `TrendsReport`.
 pub(super) const TRENDS: &[u8] = b"trends";
+/// The response is a `NodeLatency`.
+pub(super) const LATENCY: &[u8] = b"latency";
 /// The response is a `FailedTriesReport`.
 pub(super) const FAILED_TRIES: &[u8] = b"failed-tries";
 
@@ -33,6 +35,7 @@ impl CallHandler {
                 REDIS_REJECTIONS => Ok(calls.local_redis_rejections().encode_to_vec()),
                 TOP => Ok(calls.local_top().encode_to_vec()),
                 TRENDS => Ok(calls.local_trends().encode_to_vec()),
+                LATENCY => Ok(calls.local_latency().encode_to_vec()),
                 FAILED_TRIES => Ok(FailedTriesReport::new(calls.local_failed_tries()).encode_to_vec()),
                 _ => request
                     .strip_prefix(REDIS_ASSIGNMENTS)

@@ -26,6 +26,7 @@ impl CallHandler {
                 let now = calls.current_reading();
                 calls.activity.lock().end_step(now.monotonic);
                 calls.trends.lock().end_step(now);
+                calls.end_latency_step();
                 calls.drop_untracked_failed_tries();
             }
         });
@@ -41,17 +42,22 @@ impl CallHandler {
         self.trends.lock().report(&now)
     }
 
+    pub(super) async fn authenticate_without_leader(&self, client: &ClientContext, time: CallTiming) -> CallResult<()> {
+        if client.check_authenticated(&self.node.state()).is_err() {
+            // This node may not have applied the creation of the token yet.
+            self.read_barrier(time).await?;
+            client.check_authenticated(&self.node.state())?;
+        }
+        Ok(())
+    }
+
     pub(crate) async fn trends(
         &self,
         _: v1::TrendsRequest,
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::TrendsResponse> {
-        if client.check_authenticated(&self.node.state()).is_err() {
-            // This node may not have applied the creation of the token yet.
-            self.read_barrier(time).await?;
-            client.check_authenticated(&self.node.state())?;
-        }
+        self.authenticate_without_leader(&client, time).await?;
         let local = self.local_trends();
         let (mut reports, missing_nodes) = self.collect_reports(peer_queries::TRENDS).await;
         reports.insert(0, local);

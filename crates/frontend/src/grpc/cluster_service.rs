@@ -44,6 +44,7 @@ impl ClusterService for GrpcHandler {
         list_tracked(v1::ListTrackedRequest) -> v1::ListTrackedResponse = list_tracked, audit_denial_as "list_tracked";
         top(v1::TopRequest) -> v1::TopResponse = top, audit_denial_as "top";
         trends(v1::TrendsRequest) -> v1::TrendsResponse = trends, audit_denial_as "trends";
+        latency(v1::LatencyRequest) -> v1::LatencyResponse = latency, audit_denial_as "latency";
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {

@@ -24,7 +24,10 @@ fn observe_page_commands_print_the_documented_tables() -> Result<()> {
         let printed = dev.run_shell(&commands.text.replace("--held-longer-than 10s", "--held-longer-than 1ms"))?;
         let Some(expected) = blocks.get(index + 1).filter(|block| block.language == "text") else { continue };
         let headers = table_headers(&expected.text);
-        ensure!(table_headers(&printed).starts_with(&headers), "{}prints\n{printed}", commands.text);
+        let all = table_headers(&printed);
+        let is_match =
+            if expected.text.starts_with('…') { all.ends_with(&headers) } else { all.starts_with(&headers) };
+        ensure!(is_match, "{}prints\n{printed}", commands.text);
         table_count += headers.len();
     }
     ensure!(table_count >= 7, "only {table_count} tables were found");

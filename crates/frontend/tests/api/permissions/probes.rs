@@ -253,7 +253,7 @@ impl Probe<'_> {
                 client.call_grpc::<_, ()>(&method, v1::ListTrackedRequest { namespace, runs: 1 }).await.is_some()
             }
             "Top" => client.call_grpc::<_, ()>(&method, v1::TopRequest { namespace, limit: 1 }).await.is_some(),
-            "Backup" | "RaiseLevel" | "Trends" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
+            "Backup" | "RaiseLevel" | "Trends" | "Latency" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
             "TransferLeader" => {
                 is_permitted(client.try_call_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await)
             }

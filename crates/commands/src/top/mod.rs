@@ -1,4 +1,6 @@
-//! `leasehold top`: shows the busiest locks, namespaces and principals.
+//! `leasehold top`: shows the busiest locks, namespaces and principals, and what makes locks slow.
+
+mod latency;
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -8,12 +10,16 @@ use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, Format, format_age_ms, print_notice, print_output};
 use leasehold_client::{Error, TopEntry, TopResponse};
 use leasehold_json::TopJson;
+use serde::Serialize;
 
+use self::latency::Diagnosis;
 use super::{diagnose, print_result};
 
 pub(crate) const HELP: &str = "CALLS, CONTENDED and RATE LIMITED are estimates for the last minute, summed over all \
  nodes. CONTENDED counts failed try-locks and requests that had to queue. WAITERS and HELD are the current queue \
- length and the age of the oldest holder. To slow down a principal, use `leasehold rate-limit`.";
+ length and the age of the oldest holder. To slow down a principal, use `leasehold rate-limit`.\n\nThe last table covers \
+ the whole cluster. COMMIT is the time to store one write on a majority. DISK is one sync, PEERS the longest round trip \
+ to another node, and CPU WAIT how long a task waits until it runs. QUEUEING is the wait of the acquires that had to queue.";
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &[u8] = b"\x1b[H\x1b[J";
@@ -42,18 +48,33 @@ pub struct TopArgs {
     output: OutputArgs,
 }
 
+#[derive(Serialize)]
+struct ExtendedTopJson<'a> {
+    #[serde(flatten)]
+    top: TopJson<'a>,
+    /// `None` if the node is too old to report it.
+    latency: Option<&'a Diagnosis>,
+}
+
 pub(super) async fn run(args: TopArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
     let fetch =
         |default_limit| leasehold_client::top(&options, args.namespace.as_deref(), args.limit.unwrap_or(default_limit));
+    let fetch_latency = || leasehold_client::latency(&options);
     if args.once || args.output.output == Format::Json || !io::stdout().is_terminal() {
-        let top = diagnose(&options, fetch(LIMIT_DEFAULT).await).await?;
-        print_result(args.output.output, &TopJson::from(&top), || print_tables(&top, ""))?;
+        let (top, latency) = tokio::join!(fetch(LIMIT_DEFAULT), fetch_latency());
+        let top = diagnose(&options, top).await?;
+        let latency = latency.map(|latency| Diagnosis::new(latency, &top.contended_locks));
+        let json = ExtendedTopJson { top: TopJson::from(&top), latency: latency.as_ref().ok() };
+        print_result(args.output.output, &json, || print_tables(&top, &latency, ""))?;
         return Ok(Exit::Ok);
     }
     let mut has_connected = false;
     loop {
-        match fetch(rows_per_table()).await {
+        let latency = fetch_latency().await;
+        // One more line may name a contended lock.
+        let lines = 1 + latency.as_ref().map_or(0, |latency| Diagnosis::new(latency.clone(), &[]).line_count());
+        match fetch(rows_per_table(lines)).await {
             Err(error @ Error::Unavailable { .. }) if has_connected => {
                 output::print_bytes(CLEAR_SCREEN);
                 print_notice(&format!("leasehold: {error}; retrying"));
@@ -63,7 +84,8 @@ pub(super) async fn run(args: TopArgs) -> Result<Exit, Failure> {
                 if !output::print_bytes(CLEAR_SCREEN) {
                     return Ok(Exit::Ok);
                 }
-                print_tables(&top, " (Ctrl-C to quit)");
+                let latency = latency.map(|latency| Diagnosis::new(latency, &top.contended_locks));
+                print_tables(&top, &latency, " (Ctrl-C to quit)");
                 has_connected = true;
             }
         }
@@ -71,14 +93,14 @@ pub(super) async fn run(args: TopArgs) -> Result<Exit, Failure> {
     }
 }
 
-fn rows_per_table() -> u32 {
+fn rows_per_table(other_lines: usize) -> u32 {
     match rustix::termios::tcgetwinsize(io::stdout()).map(|size| u32::from(size.ws_row)) {
         Ok(0) | Err(_) => LIMIT_DEFAULT,
-        Ok(height) => (height.saturating_sub(FIXED_LINES) / TABLE_COUNT).clamp(1, LIMIT_DEFAULT),
+        Ok(height) => (height.saturating_sub(FIXED_LINES + other_lines as u32) / TABLE_COUNT).clamp(1, LIMIT_DEFAULT),
     }
 }
 
-fn print_tables(top: &TopResponse, title_suffix: &str) {
+fn print_tables(top: &TopResponse, latency: &Result<Diagnosis, Error>, title_suffix: &str) {
     print_output(&format!("Activity in the last {}{title_suffix}", format_age_ms(top.window_ms)));
     for (title, locks) in [("CONTENDED LOCK", &top.contended_locks), ("BUSIEST LOCK", &top.busiest_locks)] {
         print_section([title, "NAMESPACE", "CALLS", "CONTENDED", "WAITERS", "HELD"], locks, lock_row);
@@ -86,6 +108,10 @@ fn print_tables(top: &TopResponse, title_suffix: &str) {
     let header = |title| [title, "CALLS", "CONTENDED", "RATE LIMITED"];
     print_section(header("NAMESPACE"), &top.namespaces, |entry| load_row(&entry.namespace, entry));
     print_section(header("PRINCIPAL"), &top.principals, |entry| load_row(&entry.name, entry));
+    match latency {
+        Ok(latency) => latency.print(),
+        Err(error) => print_notice(&format!("leasehold: no times are available, as with an older node: {error}")),
+    }
     if !top.missing_nodes.is_empty() {
         let nodes: Vec<_> = top.missing_nodes.iter().map(|node| format!("node {node}")).collect();
         print_notice(&format!("leasehold: the counts omit {} (unreachable, or an older version)", nodes.join(", ")));
