@@ -102,11 +102,13 @@ export function TrendCharts() {
   // The last step is still in progress, so its rate and latency are noisy.
   const points = data?.points.slice(0, -1) ?? [];
   const selected = points.find((point) => point.unix_ms === selectedUnixMs);
+  // The nodes keep an hour of samples, but only in memory.
+  const covered = points[0] ? `since ${timeOf(points[0]).slice(0, 5)}` : "no samples";
   return (
     <section class="trends" aria-label="Cluster activity">
       <header>
         <h2>Cluster activity</h2>
-        <span class="dim">last hour, all namespaces</span>
+        <span class="dim">{covered}, all namespaces</span>
         <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
       {!data ? (

@@ -31,7 +31,7 @@ async fn lock_commands_are_rejected_after_failed_select() {
     let mut bytes = encode_line("SELECT 3");
     bytes.extend(encode_line("SET k other NX PX 60000"));
     client.send(&bytes).await;
-    assert!(client.read_reply().await.expect_error().contains("`leasehold redis map 3 NAMESPACE`"));
+    assert!(client.read_reply().await.expect_error().contains("`leasehold redis map NUMBER NAMESPACE`"));
     assert!(client.read_reply().await.expect_error().starts_with(WRONG_DATABASE_ERROR));
     let release = "return redis.call('DEL', KEYS[1])";
     for line in ["GET k", "SETNX k me", "EXISTS k", "DELEX k IFEQ me", "WATCH k", "PTTL k"] {

@@ -61,10 +61,13 @@ export function TrendCharts() {
  const [selectedUnixMs, select] = useState(undefined);
  const points = data?.points.slice(0, -1) ?? [];
  const selected = points.find((point) => point.unix_ms === selectedUnixMs);
+ const covered = points[0] ? `since ${timeOf(points[0]).slice(0, 5)}` : "no samples";
  return (h("section", { class: "trends", "aria-label": "Cluster activity" },
   h("header", null,
    h("h2", null, "Cluster activity"),
-   h("span", { class: "dim" }, "last hour, all namespaces"),
+   h("span", { class: "dim" },
+    covered,
+    ", all namespaces"),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   !data ? (h(Placeholder, { error: error })) : points.length ? (h("div", { class: "tiles" }, METRICS.map((metric) => (h(Chart, { key: metric.field, metric: metric, points: points, selected: selected, onSelect: (at) => select(at?.unix_ms) }))))) : (h("p", { class: "empty" }, "No samples yet, because the nodes have just started.")),
   h(MissingNodes, { nodes: data?.missing_nodes })));

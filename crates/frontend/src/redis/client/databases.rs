@@ -131,6 +131,7 @@ fn explain_rejection(database: i32) -> String {
     }
     format!(
         "database {database} is not mapped to a namespace that this client may use. Configure the client for \
-         database 0, or run `leasehold redis map {database} NAMESPACE` and reconnect"
+         database 0, which is its own namespace. A number serves only one namespace, so for any other, \
+         find a free one with `leasehold redis databases`, run `leasehold redis map NUMBER NAMESPACE`, and reconnect"
     )
 }

@@ -151,9 +151,12 @@ impl Execution<'_> {
         let &CommandContext { identity, timing, .. } = self.context;
         let is_oversized = owner.len() > limits.owner_bytes_max as usize || ttl_ms > limits.ttl_ms_max;
         let add_hint = |error| match error {
-            CallError::InvalidField { field, problem } if is_oversized => {
-                CallError::invalid(field, format!("{problem}. {OWN_CONNECTION_HINT}"))
-            }
+            CallError::InvalidField { field, problem } if is_oversized => CallError::invalid(
+                field,
+                format!(
+                    "{problem}. `leasehold limits get` shows the limits for locks. If this is a cache or session store: {OWN_CONNECTION_HINT}"
+                ),
+            ),
             other => other,
         };
         let validated = calls.validate_acquire(request, &identity).map_err(add_hint)?;
