@@ -9,13 +9,17 @@ from files import EPOCH, File, gzipped, tar, with_folders
 from pages import pages
 
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
-CONFIGURATION = "etc/leasehold/leasehold.toml"
+# The package does not own the config file: dpkg would ask which one to keep whenever this example changes.
+EXAMPLE_CONFIG = "usr/share/leasehold/leasehold.toml"
 # The service is not started: which nodes there are is for a person to say.
-AFTER_INSTALLING = """#!/bin/sh
+AFTER_INSTALLING = f"""#!/bin/sh
 set -e
 if [ "$1" = configure ]; then
   if ! getent passwd leasehold >/dev/null; then
     useradd --system --user-group --no-create-home --home-dir /var/lib/leasehold --shell /usr/sbin/nologin leasehold
+  fi
+  if [ -z "$2" ] && [ ! -e "$DPKG_ROOT/etc/leasehold/leasehold.toml" ]; then
+    install -D -m 644 "$DPKG_ROOT/{EXAMPLE_CONFIG}" "$DPKG_ROOT/etc/leasehold/leasehold.toml"
   fi
   if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
@@ -32,6 +36,13 @@ if [ "$1" = remove ] && [ -d /run/systemd/system ]; then
   systemctl disable --now leasehold.service
 fi
 """
+AFTER_REMOVING = """#!/bin/sh
+set -e
+if [ "$1" = purge ] && [ -d "$DPKG_ROOT/etc/leasehold" ]; then
+  rm -f "$DPKG_ROOT/etc/leasehold/leasehold.toml"
+  rmdir --ignore-fail-on-non-empty "$DPKG_ROOT/etc/leasehold"
+fi
+"""
 
 
 def build(binary: Binary) -> tuple[str, bytes]:
@@ -42,7 +53,8 @@ def build(binary: Binary) -> tuple[str, bytes]:
     files = [
         File("usr/bin/leasehold", binary.path.read_bytes(), 0o755),
         File("lib/systemd/system/leasehold.service", unit.encode()),
-        File(CONFIGURATION, (ROOT / "deploy/leasehold.toml").read_bytes()),
+        File("etc/leasehold", None, 0o755),
+        File(EXAMPLE_CONFIG, (ROOT / "deploy/leasehold.toml").read_bytes()),
         File("usr/share/doc/leasehold/copyright", (ROOT / "LICENSE").read_bytes()),
         *pages("usr/share/doc/leasehold"),
         *binary.pages(),
@@ -64,9 +76,9 @@ Description: Raft-replicated lock service
     sums = "".join(f"{hashlib.md5(content).hexdigest()}  {file.path}\n" for file, content in contents)
     about = [
         File("control", control.encode()),
-        File("conffiles", f"/{CONFIGURATION}\n".encode()),
         File("md5sums", sums.encode()),
         File("postinst", AFTER_INSTALLING.encode(), 0o755),
+        File("postrm", AFTER_REMOVING.encode(), 0o755),
         File("prerm", BEFORE_REMOVING.encode(), 0o755),
     ]
     members = [
