@@ -97,6 +97,7 @@ async fn run_workload(
         leader_pid = nodes.node(leader).pid();
     }
     options.validate()?;
+    leasehold_cli::user_file::check("--svg", load_args.svg.as_deref())?;
     let addresses = connection::target_addresses(&options, load_args.target).await?;
     let plan = RunPlan {
         ttl: load_args.ttl(&workload),

@@ -86,7 +86,7 @@ pub struct LoadArgs {
     /// workload, sessions always outlive the run
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(super) ttl: Option<Duration>,
-    /// Write an SVG plot of latencies and throughput over time to this file
+    /// Create or replace this file with an SVG plot of latencies and throughput over time; - for stdout
     #[arg(long, value_name = "FILE")]
     pub(super) svg: Option<PathBuf>,
     #[command(flatten)]

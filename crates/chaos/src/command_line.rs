@@ -1,6 +1,6 @@
 //! Derives the commands that a report suggests from the one that was run.
 
-use leasehold_cli::output::program_command;
+use leasehold_cli::output::{program_command, shell_quote};
 
 /// The arguments of `leasehold chaos`.
 pub(super) struct CommandLine(Vec<String>);
@@ -28,22 +28,9 @@ impl CommandLine {
     }
 
     pub(super) fn text(&self) -> String {
-        let words: Vec<_> = self.0.iter().map(|word| quote(word)).collect();
+        let words: Vec<_> = self.0.iter().map(|word| shell_quote(word)).collect();
         format!("{} chaos {}", program_command(), words.join(" "))
     }
-}
-
-pub(super) fn quote(word: &str) -> String {
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
-
-/// Returns whether a character needs no quotes in a shell.
-pub(super) fn is_plain(character: char) -> bool {
-    character.is_alphanumeric() || "-_./,:=@+".contains(character)
 }
 
 #[cfg(test)]

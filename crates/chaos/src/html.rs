@@ -1,5 +1,6 @@
 //! Renders a report as one HTML page. It has no scripts, and loads nothing.
 
+use leasehold_cli::output::escape_xml;
 use std::time::Duration;
 
 use leasehold_cli::output::sanitize;
@@ -29,16 +30,18 @@ pub(super) fn render(report: &Report<'_>) -> String {
         report.seed,
         include_str!("report.css"),
         if run.check.is_none() { Outcome::Inconclusive } else { verdict.outcome },
-        escape(&report.headline()),
+        escape_xml(&report.headline()),
         report.totals(),
     )];
     let row = |tag: &str, cells: [String; 5]| {
-        format!("<tr>{}", cells.map(|cell| format!("<{tag}>{}", escape(&cell))).concat())
+        format!("<tr>{}", cells.map(|cell| format!("<{tag}>{}", escape_xml(&cell))).concat())
     };
     let rows: String = report.group_rows().map(|cells| row("td", cells)).collect();
     page.push(format!("<table>{}{rows}</table>", row("th", GROUP_COLUMNS.map(str::to_lowercase))));
     page.extend(run.check.iter().filter(|check| !check.output.is_empty()).map(|check| pre(check.output.iter())));
-    page.extend(verdict.warnings.iter().map(|warning| format!("<p class=warning>Warning: {}</p>", escape(warning))));
+    page.extend(
+        verdict.warnings.iter().map(|warning| format!("<p class=warning>Warning: {}</p>", escape_xml(warning))),
+    );
     page.push(chart(report, &close_ups, Duration::ZERO, run.stopped));
     page.push(
         "<p class=legend><i class=hold></i>hold <i class=lost></i>lost hold <i class=fault></i>fault \
@@ -83,7 +86,7 @@ fn render_close_up(report: &Report<'_>, close_ups: &[CloseUp<'_>], index: usize)
     let (CloseUp { loss, events }, number) = (&close_ups[index], index + 1);
     let rows = events.iter().map(|event| {
         let class = if event.is_output { "output" } else { "event" };
-        format!("<span class={class}>{}</span>\n", escape(&timed(event.time, &event.text)))
+        format!("<span class={class}>{}</span>\n", escape_xml(&timed(event.time, &event.text)))
     });
     let from = loss.fault.map_or(loss.hold.granted, |fault| fault.started);
     let to = events.last().map_or(loss.ran_at, |event| event.time);
@@ -143,7 +146,7 @@ fn chart(report: &Report<'_>, close_ups: &[CloseUp<'_>], from: Duration, to: Dur
             "<a href='#loss-{number}'><title>copy {} {verb} {}</title><circle class={class} cx={x:.1} cy={y} r='9'/>\
              <text class=number x={x:.1} y={}>{number}</text></a>",
             loss.copy,
-            escape(&loss.hold.label()),
+            escape_xml(&loss.hold.label()),
             y + 4.0
         );
     }
@@ -193,7 +196,7 @@ impl Lane {
     }
 
     fn bar(&mut self, class: &str, left: f64, right: f64, inset: f64, title: &str) {
-        let (width, y, height, title) = (right - left, self.top + inset, LANE_HEIGHT - 2.0 * inset, escape(title));
+        let (width, y, height, title) = (right - left, self.top + inset, LANE_HEIGHT - 2.0 * inset, escape_xml(title));
         self.svg += &format!(
             "<rect class={class} x={left:.1} y={y} width={width:.1} height={height}><title>{title}</title></rect>"
         );
@@ -202,7 +205,7 @@ impl Lane {
     /// Returns where the label ends.
     fn label(&mut self, class: &str, left: f64, baseline: f64, text: &str) -> f64 {
         self.svg +=
-            &format!("<text class={class} x={:.1} y={}>{}</text>", left + 2.0, self.top + baseline, escape(text));
+            &format!("<text class={class} x={:.1} y={}>{}</text>", left + 2.0, self.top + baseline, escape_xml(text));
         left + CHARACTER_WIDTH * (text.chars().count() + 1) as f64
     }
 }
@@ -212,10 +215,5 @@ fn timed(time: Duration, text: &str) -> String {
 }
 
 fn pre(lines: impl Iterator<Item: AsRef<str>>) -> String {
-    format!("<pre>{}</pre>", lines.map(|line| escape(line.as_ref()) + "\n").collect::<String>())
-}
-
-/// Escapes text for use between tags.
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+    format!("<pre>{}</pre>", lines.map(|line| escape_xml(line.as_ref()) + "\n").collect::<String>())
 }

@@ -35,8 +35,10 @@ use leasehold_cli::args::{OutputArgs, parse_nonzero_duration};
 use leasehold_cli::exit::{self, Exit, Failure};
 use leasehold_cli::local_cluster::LocalCluster;
 use leasehold_cli::os;
+use leasehold_cli::output::is_plain_in_shell;
 use leasehold_cli::output::{Format, format_duration_ms, print_notice};
 use leasehold_cli::signals::{self, Signals};
+use leasehold_cli::user_file::{self, Access, StagedFile};
 use leasehold_platform::descriptors;
 use leasehold_platform::net::Dialer;
 use leasehold_reaper::descendants;
@@ -45,7 +47,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::aim::Budget;
-use self::command_line::{CommandLine, is_plain};
+use self::command_line::CommandLine;
 use self::groups::Groups;
 use self::inject::Injector;
 use self::network::Network;
@@ -89,7 +91,7 @@ pub struct ChaosArgs {
     /// Config file for the nodes, as for `dev`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Where to write the HTML timeline (default: a new file chaos-SEED.html in the current directory)
+    /// File to create or replace with the HTML timeline, or - for stdout (default: a new file chaos-SEED.html in the current directory)
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
     #[command(flatten)]
@@ -149,15 +151,13 @@ impl ChaosArgs {
         match check_program {
             Some("") => return Err(Failure::usage("--check: the command is empty, and would always succeed")),
             // Any other first word may mean something to the shell.
-            Some(path) if path.contains('/') && path.chars().all(is_plain) && !path.contains('=') => {
+            Some(path) if path.contains('/') && path.chars().all(is_plain_in_shell) && !path.contains('=') => {
                 ensure_executable(path.as_ref())
                     .map_err(|failure| Failure::usage(format!("--check: {}", failure.message)))?;
             }
             _ => {}
         }
-        if let Some(path) = &self.report {
-            File::create(path).map_err(|error| Failure::usage(format!("--report: cannot write {path:?}: {error}")))?;
-        }
+        user_file::check("--report", self.report.as_deref())?;
         load_config(self.config.as_deref())
     }
 }
@@ -288,8 +288,9 @@ fn write_report(path: Option<&Path>, seed: u64, page: &str) -> io::Result<PathBu
             path.set_file_name(format!("chaos-{seed}-{number}.html"));
         }
     };
-    std::path::absolute(match path {
-        Some(path) => std::fs::write(path, page).map(|()| path.to_owned())?,
+    let written = match path {
+        Some(path) => StagedFile::new(path, page.as_bytes(), Access::Umask)?.commit().map(|()| path.to_owned())?,
         None => write_new(Path::new(".")).or_else(|_| write_new(&std::env::temp_dir()))?,
-    })
+    };
+    if user_file::is_stdout(&written) { Ok(written) } else { std::path::absolute(written) }
 }

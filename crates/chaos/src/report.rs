@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use leasehold_cli::exit::Failure;
-use leasehold_cli::output::{print_compact_table, print_json, print_output, to_millis};
+use leasehold_cli::output::{print_compact_table, print_json, print_output, shell_quote, to_millis};
 use serde_json::json;
 
 use super::close_up;
-use super::command_line::{CommandLine, quote};
+use super::command_line::CommandLine;
 use super::plan::FREEZE_HOLDER;
 use super::timeline::{Hold, Target};
 use super::verdict::{Outcome, Run, Verdict, count, seconds};
@@ -63,7 +63,7 @@ impl Report<'_> {
     pub(super) fn advice(&self) -> Vec<String> {
         let (run, losses) = (self.run, &self.verdict.losses);
         let groups = run.timeline.groups.iter().filter_map(|(_, group)| {
-            let (label, reason, pattern) = (group.label(), run.shortfall(group)?, quote(&group.pattern));
+            let (label, reason, pattern) = (group.label(), run.shortfall(group)?, shell_quote(&group.pattern));
             Some(format!("{label} needs more takeovers: {reason}. To leave it untested, add --exclude {pattern}"))
         });
         if self.verdict.outcome != Outcome::Failed {

@@ -2,7 +2,6 @@
 //! local one.
 
 pub mod args;
-pub mod atomic_file;
 pub mod broken_pipe;
 pub mod connection;
 pub mod connectivity;
@@ -14,3 +13,4 @@ pub mod output;
 pub mod output_queue;
 pub mod secret;
 pub mod signals;
+pub mod user_file;

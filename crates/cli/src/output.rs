@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 use std::path::Path;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use comfy_table::{ColumnConstraint, Table, Width, presets};
@@ -24,6 +25,21 @@ pub enum Format {
 /// The first error from writing to stdout, other than a broken pipe.
 static STDOUT_ERROR: OnceLock<String> = OnceLock::new();
 
+/// Set while stdout carries the contents of a file.
+static IS_STDOUT_RESERVED: AtomicBool = AtomicBool::new(false);
+
+/// Sends all later output to stderr, except that of [`write_stdout`].
+pub(crate) fn reserve_stdout() {
+    IS_STDOUT_RESERVED.store(true, Ordering::Relaxed);
+}
+
+pub(crate) fn write_stdout(bytes: &[u8]) -> io::Result<()> {
+    // Earlier notices come first if both streams have the same reader.
+    output_queue::flush();
+    let mut out = io::stdout().lock();
+    out.write_all(bytes).and_then(|()| out.flush())
+}
+
 /// Prints a line to stdout. Returns false if the write failed, so that the caller can stop. A broken pipe (as with `|
 /// head`) is not reported as an error.
 pub fn print_output(line: &str) -> bool {
@@ -32,14 +48,15 @@ pub fn print_output(line: &str) -> bool {
 
 /// Prints `text`, which must consist of complete lines, to stdout. Returns false if the write failed.
 pub fn print_bytes(text: &[u8]) -> bool {
+    if IS_STDOUT_RESERVED.load(Ordering::Relaxed) {
+        output_queue::write_stderr(&MESSAGES, text);
+        return true;
+    }
     if let Some(queue) = STDOUT.get() {
         queue.push(&MESSAGES, text);
         return true;
     }
-    // Earlier notices come first if both streams have the same reader.
-    output_queue::flush();
-    let mut out = io::stdout().lock();
-    let written = out.write_all(text).and_then(|()| out.flush());
+    let written = write_stdout(text);
     if let Err(error) = &written
         && error.kind() != io::ErrorKind::BrokenPipe
     {
@@ -148,6 +165,24 @@ impl StreamingTable {
 /// by other users.
 pub fn sanitize(text: &str) -> String {
     settings::escape_confusables(text).into_owned()
+}
+
+/// Quotes a word for a shell, unless it needs no quotes.
+pub fn shell_quote(word: &str) -> String {
+    if !word.is_empty() && word.chars().all(is_plain_in_shell) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+pub fn is_plain_in_shell(character: char) -> bool {
+    character.is_alphanumeric() || "_-.,:/@%+=".contains(character)
+}
+
+/// Escapes text for XML and HTML.
+pub fn escape_xml(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 /// Formats a value as text if it is valid UTF-8, and as hexadecimal otherwise.

@@ -3,21 +3,18 @@
 use std::path::PathBuf;
 
 use leasehold_cli::args::ConnectionArgs;
-use leasehold_cli::atomic_file::StagedFile;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
+use leasehold_cli::user_file::{self, Access};
 
 use super::{ReadBackup, diagnose};
-
-/// The mode of a new backup before the umask is applied, as with a shell redirection.
-const FILE_MODE: u32 = 0o666;
 
 #[derive(Debug, clap::Args)]
 pub struct BackupArgs {
     /// Create the backup from a stopped node's data directory, for example after a loss of quorum
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Write the backup to this file instead of stdout. A failed backup leaves the previous file intact
+    /// Create or replace this file instead of printing the backup. A failed backup leaves the previous file intact
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -29,12 +26,17 @@ pub(super) async fn run(args: BackupArgs, read_backup: ReadBackup) -> Result<Exi
         Some(data_dir) => read_backup(data_dir)?,
         None => {
             let options = args.connection.client_options();
-            diagnose(&options, leasehold_client::cluster_backup(&options).await).await?
+            let mut backup = diagnose(&options, leasehold_client::cluster_backup(&options).await).await;
+            if let Err(Failure { exit: Exit::Unavailable, message, .. }) = &mut backup {
+                message.push_str(
+                    "\nif the quorum is lost for good, stop a node, and back up its directory with --data-dir",
+                );
+            }
+            backup?
         }
     };
     if let Some(path) = &args.file {
-        let written = StagedFile::new(path, &text, FILE_MODE).and_then(StagedFile::commit);
-        written.map_err(|error| Failure::usage(format!("--file: cannot write {}: {error}", path.display())))?;
+        user_file::write("--file", path, text.as_bytes(), Access::Private)?;
     } else {
         output::print_bytes(text.as_bytes());
     }

@@ -84,7 +84,12 @@ pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
         }
     };
     let options = args.connection.client_options();
-    let changed = diagnose(&options, change_setting(&options, change).await).await?;
+    let changed = diagnose(&options, change_setting(&options, change).await).await.map_err(|mut failure| {
+        if failure.message.ends_with("unmap it first") {
+            failure.message += ". If it is still in use, choose another number, or database 0, which needs no mapping";
+        }
+        failure
+    })?;
     let mapping = changed.setting.and_then(MappingJson::from_setting);
     print_result(args.output.output, &mapping, || output::print_table(header, mapping.iter().map(MappingJson::row)))?;
     Ok(Exit::Ok)

@@ -1,4 +1,4 @@
-//! The subcommands that connect to a cluster, in the order of `leasehold --help`.
+//! The subcommands that connect to a cluster. `leasehold/src/cli.rs` assigns each to a section of the help.
 
 use clap::Subcommand;
 
@@ -56,15 +56,15 @@ pub enum ClientCommand {
     /// List locks
     #[command(alias = "list")]
     Ls(ls::LsArgs),
-    /// Show the most contended locks, and the busiest locks, namespaces and principals
+    /// Show why locks are slow, and the busiest locks, namespaces and principals
     #[command(after_help = top::HELP)]
     Top(top::TopArgs),
-    /// Keep a durable history of a lock or prefix, and report it if it is overdue or held too long
+    /// Keep a durable history of a lock or prefix, and alert if it is overdue or stuck
     #[command(after_help = track::HELP)]
     Track(track::TrackArgs),
     /// Stop tracking a lock or prefix, and delete its durable history
     Untrack(track::PatternArgs),
-    /// Show when each tracked lock was last granted, and whether it failed, is overdue or is held too long
+    /// Show each tracked lock's last run, and whether it failed, is overdue or is stuck
     #[command(after_help = tracked::HELP)]
     Tracked(tracked::TrackedArgs),
     /// Check whether a fencing token is still current

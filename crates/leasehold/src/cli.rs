@@ -1,6 +1,6 @@
 //! The CLI definition. `leasehold_commands` defines the subcommands that connect to a cluster.
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory as _, Parser, Subcommand};
 use leasehold_bench::BenchCommand;
 use leasehold_chaos as chaos;
 use leasehold_commands::{ClientCommand, bundle, demo};
@@ -35,7 +35,7 @@ pub(crate) enum CliCommand {
     Serve(ServeArgs),
     /// Start a local cluster and show that a lock survives a leader failure
     Demo(demo::DemoArgs),
-    /// Run copies of your program on a local cluster, and inject faults while they hold locks
+    /// Test your program: run copies of it, and inject faults while they hold locks
     #[command(after_help = chaos::help())]
     Chaos(chaos::ChaosArgs),
     #[command(flatten)]
@@ -67,14 +67,50 @@ pub(crate) enum DebugCommand {
     Log(data_dir::DebugLogArgs),
 }
 
+/// The sections of `leasehold --help`. clap can group only options.
+const SECTIONS: [(&str, &[&str]); 7] = [
+    ("First steps", &["demo", "dev", "lock", "ls", "get"]),
+    ("Use locks", &["acquire", "renew", "release", "check", "convert", "set-value", "session"]),
+    ("Elect a leader", &["elect", "observe"]),
+    ("Investigate locks", &["top", "history", "watch", "track", "tracked", "untrack", "force-release"]),
+    ("Run a cluster", &["serve", "cluster", "secret", "access", "limits", "rate-limit", "redis", "debug"]),
+    ("Test and measure", &["chaos", "bench"]),
+    ("Get help", &["completions", "man"]),
+];
+
+/// Returns the CLI definition, with its subcommands grouped by task in the help.
+pub(crate) fn command_with_sections() -> clap::Command {
+    let command = Cli::command();
+    let width = SECTIONS.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
+    let header = *command.get_styles().get_header();
+    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (title, names) in SECTIONS {
+        template += &format!("\n{header}{title}:{header:#}\n");
+        for name in names {
+            let about = command.find_subcommand(name).and_then(clap::Command::get_about).map(ToString::to_string);
+            template += &format!("  {name:width$}  {}\n", about.unwrap_or_default());
+        }
+    }
+    let hint = "Run `leasehold COMMAND --help` for the options of a command.";
+    command.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}\n\n{hint}{{after-help}}"))
+}
+
 #[cfg(test)]
 mod tests {
-    use clap::CommandFactory;
-
     use super::*;
 
     #[test]
     fn cli_definition_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn help_lists_each_visible_command_once_on_one_line() {
+        let help = command_with_sections().render_help().to_string();
+        for command in Cli::command().get_subcommands() {
+            let count = help.lines().filter(|line| line.starts_with(&format!("  {} ", command.get_name()))).count();
+            assert_eq!(count, usize::from(!command.is_hide_set()), "{}:\n{help}", command.get_name());
+        }
+        assert!(help.lines().all(|line| line.len() <= 100), "{help}");
     }
 }

@@ -15,7 +15,7 @@ use leasehold_cli::args::parse_duration;
 use leasehold_cli::exit::{self, Failure};
 use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUFFIX};
 
-use crate::cli::{Cli, CliCommand};
+use crate::cli::{Cli, CliCommand, command_with_sections};
 
 /// Variables that hold names. Any text is a valid name, so surrounding quotes or whitespace might be intentional, and
 /// stripping them produces a warning.
@@ -176,14 +176,16 @@ fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
 fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, CommandLineError> {
     let line = without_empty_namespace(line);
     let mut variables = Vec::new();
-    let mut command = apply_env_defaults(Cli::command(), lookup, &mut variables);
+    let mut command = apply_env_defaults(command_with_sections(), lookup, &mut variables);
     let mut matches = match command.try_get_matches_from_mut(&line) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() => return Err(CommandLineError::Clap(error)),
         // Parse again without the defaults taken from the environment, so that the help does not show the variables'
         // values as defaults.
         Err(help) => {
-            return Err(CommandLineError::Clap(Cli::command().try_get_matches_from(line).err().unwrap_or(help)));
+            return Err(CommandLineError::Clap(
+                command_with_sections().try_get_matches_from(line).err().unwrap_or(help),
+            ));
         }
     };
     let (mut sources, mut warnings) = collect_setting_sources(&command, &matches, &variables)?;

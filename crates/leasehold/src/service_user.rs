@@ -34,9 +34,9 @@ pub(crate) fn check_files(files: &[PathBuf], data_dir: &Path) -> Result<Vec<Stri
         match user.as_deref().and_then(|user| Some((user, can_read(user, path)?))) {
             Some((user, false)) => {
                 return Err(Failure::usage(format!(
-                    "{shown} cannot be read by user {user}, which runs the node in {}: run `chown {user} {shown}`, and \
-                     check that the user can enter the file's directories",
-                    data_dir.display()
+                    "{shown} cannot be read by user {user}, which runs the node in {dir}: run `chown {user} {shown}`, and \
+                     check that the user can enter the file's directories. If root runs the node, run `chown root {dir}`",
+                    dir = data_dir.display()
                 )));
             }
             None if file.uid() == 0 && file.mode() & GROUP_OR_OTHERS_READ == 0 => warnings.push(format!(

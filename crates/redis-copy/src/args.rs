@@ -182,15 +182,24 @@ impl CopyArgs {
 
     fn server(&self, flag: &'static str, url: &str, password_file: Option<&Path>) -> Result<Server, Failure> {
         let mut url = RedisUrl::parse(url).map_err(|why| Failure::usage(format!("{flag}: {why}")))?;
+        let mut verbatim_password = None;
         if let Some(path) = password_file {
             let Secret { raw, cleaned } = read_file(&format!("{flag}-password-file"), path, Secret::read)?;
+            verbatim_password = cleaned.is_some().then(|| raw.clone());
             url.password = Some(cleaned.unwrap_or(raw));
         }
         if url.password.is_none() {
             // redis-cli reads the only word before the `@` as a password.
             url.password = url.user.take();
         }
-        Ok(Server { flag, url, dialer: Dialer::tcp(), timeout: self.client.connection.timeout(), client_name: None })
+        Ok(Server {
+            flag,
+            url,
+            verbatim_password,
+            dialer: Dialer::tcp(),
+            timeout: self.client.connection.timeout(),
+            client_name: None,
+        })
     }
 }
 

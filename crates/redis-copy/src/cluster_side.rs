@@ -59,7 +59,7 @@ impl ClusterSide {
              application's credential and database"
         );
         let elsewhere = port.failure(Exit::Usage, problem);
-        let (probe, mut target) = ([write::probe_lock(None)], Target::Cluster(port.clone()));
+        let (probe, mut target) = ([write::probe_lock(None)], Target::Cluster(port.clone().into()));
         match write::put(&mut target, &probe).await {
             // The record of its namespace would have let the probe in.
             Err(failure) if failure.message.contains("is closed to Redis clients") => return Err(elsewhere),
@@ -84,7 +84,7 @@ impl ClusterSide {
             let holders = self.client.get(&String::from_utf8_lossy(key)).await?.holders;
             self.ttl_by_policy =
                 holders.first().map(|holder| (holder.held_ms + holder.left_ms).min(self.limits.ttl_ms_max));
-            write::remove(&mut Target::Cluster(port.clone()), &probe).await?;
+            write::remove(&mut Target::Cluster(port.clone().into()), &probe).await?;
         }
         Ok(self.ttl_by_policy)
     }

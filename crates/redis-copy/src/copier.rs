@@ -51,8 +51,13 @@ pub(super) struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    pub(super) async fn connect(args: &'a CopyArgs, to: Side, procedure: Procedure) -> Result<Self, Failure> {
-        let (mut selection, mut redis, node) = (args.selection()?, args.redis_server()?, args.cluster_server()?);
+    pub(super) async fn connect(
+        args: &'a CopyArgs,
+        mut redis: Server,
+        to: Side,
+        procedure: Procedure,
+    ) -> Result<Self, Failure> {
+        let (mut selection, node) = (args.selection()?, args.cluster_server()?);
         let controls_redis = procedure == Procedure::Prepared && !args.cut_manually && !args.dry_run;
         redis.client_name = controls_redis.then(|| COPY_CLIENT_NAME.to_owned());
         let mut redis = redis_side::connect(&redis).await.map_err(advise_manual_cut)?;
@@ -130,7 +135,7 @@ impl<'a> Copier<'a> {
 
     pub(super) fn target(&mut self) -> Target<'_> {
         match self.to {
-            Side::Cluster => Target::Cluster(self.port()),
+            Side::Cluster => Target::Cluster(self.port().into()),
             Side::Redis => Target::Redis(&mut self.redis),
         }
     }

@@ -15,7 +15,7 @@ use super::{Side, node_clients, rejected, with_advice};
 pub(super) async fn copy(to: Side, args: &CopyArgs) -> Result<(), Failure> {
     let clock = leasehold_client::clock::Clock::system();
     let start = clock.now();
-    let mut copier = Copier::connect(args, to, Procedure::Manual).await?;
+    let mut copier = Copier::connect(args, args.redis_server()?, to, Procedure::Manual).await?;
     check_record(&copier)?;
     copier.probe().await?;
     let is_outdated = |_: &[u8]| args.replace;

@@ -19,7 +19,7 @@ pub(super) const LEVEL_NEEDED: u32 = 7;
 pub(super) const WHAT_A_RECORD_ADDS: &str = "a record of which side owns the locks, which protects that side from a \
                                              wrong copy, and closes the cluster after an export";
 pub(super) const RESTORED_ADVICE: &str = "the cluster was restored, so the owner of the locks is unknown: run `leasehold \
-                                          redis open` if it is the cluster, or `leasehold redis prepare --to cluster` if \
+                                          redis open --force` if it is the cluster, or `leasehold redis prepare --to cluster` if \
                                           it is Redis";
 const DETAILS_BYTES_MAX: usize = 4_096;
 const COUNTER_BYTES_MAX: usize = 2_048;

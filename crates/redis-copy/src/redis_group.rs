@@ -21,18 +21,19 @@ pub(super) const MANUAL_CUT_ADVICE: &str =
 pub(super) struct RedisGroup {
     user: String,
     replicas: Vec<Connection>,
+    /// The addresses of the unreachable servers.
+    pub(super) skipped: Vec<String>,
 }
 
 impl RedisGroup {
-    /// Connects to the replicas of `primary`, to the servers in `known`, and to their replicas. A replica that is down
-    /// is listed only in `known`.
+    /// Connects to the servers in `pending`, and to their replicas.
     pub(super) async fn connect(
         primary: &mut Connection,
         user: &str,
-        known: &BTreeSet<String>,
+        mut pending: Vec<String>,
         skips_unreachable: bool,
     ) -> Result<Self, Failure> {
-        let mut pending: Vec<_> = list_replicas(primary).await?.into_iter().chain(known.iter().cloned()).collect();
+        let mut skipped = Vec::new();
         let (mut seen, mut replicas) = (BTreeSet::from([primary.server.url.address.clone()]), Vec::new());
         let mut processes = BTreeSet::from([process_id(primary).await?]);
         while let Some(address) = pending.pop() {
@@ -49,11 +50,14 @@ impl RedisGroup {
                         replicas.push(replica);
                     }
                 }
-                Err(_) if skips_unreachable => print_notice(&format!(
-                    "warning: skipped the Redis at {}, which is unreachable. Remove it from the proxy now: if it \
-                     returns, it can grant locks until you run this command again",
-                    server.url.address
-                )),
+                Err(_) if skips_unreachable => {
+                    print_notice(&format!(
+                        "warning: skipped the Redis at {}, which is unreachable. Remove it from the proxy now: if it \
+                         returns, it can grant locks until you run this command again",
+                        server.url.address
+                    ));
+                    skipped.push(server.url.address);
+                }
                 Err(failure) => {
                     let advice = "after a failover, this server could grant locks, because it was a replica or the \
                                   primary: start it, or, if it is gone for good, add --force";
@@ -61,7 +65,7 @@ impl RedisGroup {
                 }
             }
         }
-        Ok(Self { user: user.to_owned(), replicas })
+        Ok(Self { user: user.to_owned(), replicas, skipped })
     }
 
     /// After a failover, the old primary can return as a second one, with outdated locks.

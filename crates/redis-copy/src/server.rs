@@ -39,6 +39,8 @@ pub(super) struct Server {
     /// The flag that specifies this server, for error messages.
     pub(super) flag: &'static str,
     pub(super) url: RedisUrl,
+    /// The password file's text with the quotes and spaces around it, which may belong to the password.
+    pub(super) verbatim_password: Option<String>,
     pub(super) dialer: Dialer,
     pub(super) timeout: Duration,
     /// For `CLIENT SETNAME`.
@@ -52,8 +54,13 @@ impl Server {
         let stream = self.with_timeout(self.dialer.dial(address)).await?;
         let mut connection = Connection { server: self.clone(), stream, input: BytesMut::new() };
         if let Some(password) = password {
-            let words: Vec<_> = ["AUTH"].into_iter().chain(user.as_deref()).chain([password.as_str()]).collect();
-            connection.call(command(&words)).await.map_err(|failure| match failure.exit {
+            let auth =
+                |password| command(&Vec::from_iter(["AUTH"].into_iter().chain(user.as_deref()).chain([password])));
+            let mut result = connection.call(auth(password)).await;
+            if let (Err(Failure { exit: Exit::Rejected, .. }), Some(verbatim)) = (&result, &self.verbatim_password) {
+                result = connection.call(auth(verbatim)).await;
+            }
+            result.map_err(|failure| match failure.exit {
                 Exit::Rejected => {
                     let flag = self.flag;
                     with_advice(failure, format!("check the user in {flag}, and the password in {flag}-password-file"))

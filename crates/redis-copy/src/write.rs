@@ -38,7 +38,7 @@ const PROBE_TTL_MS: u64 = 30_000;
 pub(super) enum Target<'a> {
     /// Only this connection is used, so that a later command can end the copy by closing it.
     Redis(&'a mut Connection),
-    Cluster(Server),
+    Cluster(Box<Server>),
 }
 
 impl Target<'_> {

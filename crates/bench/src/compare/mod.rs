@@ -91,7 +91,7 @@ pub struct CompareArgs {
     /// Data directory for all systems (default: the OS temporary directory)
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Write an SVG plot of latencies and per-round throughput to this file
+    /// Create or replace this file with an SVG plot of latencies and per-round throughput; - for stdout
     #[arg(long, value_name = "FILE")]
     svg: Option<PathBuf>,
     #[command(flatten)]
@@ -227,6 +227,7 @@ pub(super) async fn run(mut args: CompareArgs) -> Result<Exit, Failure> {
         return Err(Failure::usage(format!("--connections: every value exceeds --concurrency ({})", args.concurrency)));
     }
     args.peers.iter().try_for_each(|peer| peer.validate(args.workload, args.unary))?;
+    leasehold_cli::user_file::check("--svg", args.svg.as_deref())?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let dir = tempfile::Builder::new()
         .prefix("leasehold-compare-")
@@ -267,7 +268,15 @@ async fn measure_systems(args: &CompareArgs, systems: &mut [MeasuredSystem], sto
                     return Ok(());
                 }
                 let job = args.job(*connections, TRIAL_WARM_UP, TRIAL_DURATION.min(args.seconds));
-                let rate = measured.system.measure(&job, stop).await?.throughput();
+                // A timeout or an election must not end the comparison. A lasting failure recurs in the first round.
+                let trial = measured.system.measure(&job, stop).await;
+                let rate = match trial {
+                    Err(Failure { exit: Exit::Unavailable, message, .. }) => {
+                        print_notice(&format!("leasehold: {}: a trial failed: {message}", measured.description.name));
+                        0.0
+                    }
+                    trial => trial?.throughput(),
+                };
                 if pass == 0 {
                     measured.trial_throughputs.push((*connections, 0.0));
                 }

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use leasehold_cli::exit::Failure;
+use leasehold_cli::user_file::{self, Access};
 
 use super::report::percentile_labels;
 use super::svg::SvgWriter;
@@ -149,8 +150,7 @@ impl Plot {
 
     /// Writes the plot to `path` as SVG.
     pub(crate) fn write(&self, path: &Path) -> Result<(), Failure> {
-        std::fs::write(path, self.to_svg())
-            .map_err(|error| Failure::usage(format!("--svg: {}: {error}", path.display())))
+        user_file::write("--svg", path, self.to_svg().as_bytes(), Access::Umask)
     }
 }
 

@@ -1,5 +1,7 @@
 //! A minimal SVG writer.
 
+use leasehold_cli::output::escape_xml;
+
 use std::fmt::{Display, Write as _};
 
 /// Accumulates SVG elements. The caller must wrap them in an `svg` element.
@@ -33,9 +35,4 @@ impl SvgWriter {
     pub(crate) fn into_elements(self) -> String {
         self.0
     }
-}
-
-/// Escapes XML special characters.
-fn escape_xml(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -1,79 +1,58 @@
-//! The files and environment variables that the clients of a principal need, for `access grant --client-dir`.
+//! The settings that the clients of a principal need, for `--client-dir`.
 
 use std::collections::BTreeMap;
-use std::fs::DirBuilder;
-use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_cli::args::ConnectionArgs;
-use leasehold_cli::atomic_file::StagedFile;
 use leasehold_cli::exit::Failure;
-use leasehold_cli::output::{Format, print_bytes, print_notice, sanitize};
+use leasehold_cli::output::{Format, is_plain_in_shell, print_bytes, print_notice, sanitize, shell_quote};
 use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
-use leasehold_platform::settings;
 use leasehold_platform::token::AccessToken;
 use serde_json::json;
 
+use super::client_dir::{ClientDir, TOKEN_FILE};
 use crate::{diagnose, print_result};
 
-const DIR_MODE: u32 = 0o700;
-const FILE_MODE: u32 = 0o600;
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 type Variables = BTreeMap<&'static str, String>;
 
 /// Client settings whose files appear only once they are committed.
 pub(super) struct ClientSettings {
-    dir: PathBuf,
+    dir: ClientDir,
     variables: Variables,
-    files: Vec<StagedFile>,
 }
 
 impl ClientSettings {
     pub(super) async fn stage(
         dir: &Path,
         connection: &ConnectionArgs,
+        principal: &str,
         token: &AccessToken,
         patterns: &[String],
+        is_rotation: bool,
     ) -> Result<Self, Failure> {
-        settings::check_path(dir).map_err(|error| Failure::usage(format!("--client-dir: {error}")))?;
-        let unwritable = |error: io::Error| Failure::usage(write_error(dir, &error));
-        let dir = std::path::absolute(dir).map_err(unwritable)?;
-        let token_path = dir.join("token");
-        let stored = settings::read_text(&token_path).and_then(|text| AccessToken::parse(&text));
-        if token_path.exists() && stored.as_ref() != Ok(token) {
-            let path = token_path.display();
-            return Err(Failure::usage(format!("--client-dir: {path} already exists: use another directory")));
-        }
-        let env_path = dir.join("env");
-        if settings::read_text(&env_path).is_ok_and(|text| has_other_settings(&text)) {
-            let path = env_path.display();
-            return Err(Failure::usage(format!("--client-dir: {path} contains other settings: use another directory")));
-        }
+        let mut dir = ClientDir::open(dir, principal, token, is_rotation)?;
         let mut variables = address_variables(&connection.client_options()).await?;
+        warn_about_closed_ports(&variables).await;
         variables.insert("LEASEHOLD_NAMESPACE", first_namespace(patterns).to_owned());
-        variables.insert("LEASEHOLD_TOKEN_FILE", token_path.display().to_string());
-        let mut contents = vec![(token_path, format!("{}\n", token.text()))];
+        variables.insert("LEASEHOLD_TOKEN_FILE", dir.path.join(TOKEN_FILE).display().to_string());
+        let mut contents = Vec::new();
         if let Some(certificates) = connection.ca_certificates().map_err(Failure::internal)? {
-            let path = dir.join("ca.pem");
-            variables.insert("LEASEHOLD_TLS_CA", path.display().to_string());
-            contents.push((path, certificates));
+            variables.insert("LEASEHOLD_TLS_CA", dir.path.join("ca.pem").display().to_string());
+            contents.push(("ca.pem", certificates));
         }
-        contents.push((env_path, format_variables(&variables)));
-        DirBuilder::new().recursive(true).mode(DIR_MODE).create(&dir).map_err(unwritable)?;
-        let files = contents.iter().map(|(path, text)| StagedFile::new(path, text, FILE_MODE));
-        Ok(Self { files: files.collect::<Result<_, _>>().map_err(unwritable)?, dir, variables })
+        contents.push(("env", format_variables(&variables)));
+        dir.stage(token, &contents)?;
+        Ok(Self { dir, variables })
     }
 
     pub(super) fn commit_and_print(self, name: &str, format: Format) -> Result<(), Failure> {
-        let Self { dir, variables, files } = self;
-        files.into_iter().try_for_each(StagedFile::commit).map_err(|error| {
-            let name = sanitize(name);
-            Failure::internal(format!(
-                "{}. The token was issued: revoke {name} and start over",
-                write_error(&dir, &error)
-            ))
+        let Self { dir, variables } = self;
+        dir.commit().map_err(|Failure { message, .. }| {
+            Failure::internal(format!("{message}. The token was issued: revoke {} and start over", sanitize(name)))
         })?;
         print_result(format, &json!({ "name": name, "environment": variables }), || {
             print_bytes(format_variables(&variables).as_bytes());
@@ -81,13 +60,24 @@ impl ClientSettings {
     }
 }
 
-/// Returns whether an existing `env` file has lines that are not Leasehold variables, which replacing it would delete.
-fn has_other_settings(text: &str) -> bool {
-    text.lines().any(|line| !line.is_empty() && !line.starts_with("LEASEHOLD_"))
-}
-
-fn write_error(dir: &Path, error: &io::Error) -> String {
-    format!("--client-dir: cannot write to {}: {error}", dir.display())
+/// The addresses combine each node's gRPC host with its other ports, which may be bound elsewhere, or mapped.
+async fn warn_about_closed_ports(variables: &Variables) {
+    let addresses = variables.iter().flat_map(|(name, list)| list.split(',').map(move |address| (*name, address)));
+    let probes = addresses.map(|(name, address)| async move {
+        let connected = tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(address)).await;
+        (!matches!(connected, Ok(Ok(_)))).then_some((name, address))
+    });
+    for (name, address) in join_all(probes).await.into_iter().flatten() {
+        let settings = match name {
+            "LEASEHOLD_HTTP" => "http-listen",
+            "LEASEHOLD_REDIS_SENTINELS" => "redis.listen and redis.advertise",
+            _ => "listen and advertise",
+        };
+        print_notice(&format!(
+            "leasehold: warning: {address} in {name} accepts no connection from this host: if the node is running, \
+             check its {settings}, and correct the file `env`"
+        ));
+    }
 }
 
 /// Returns the address list of each API that the nodes serve.
@@ -140,8 +130,9 @@ fn first_namespace(patterns: &[String]) -> &str {
 /// Formats `NAME=value` lines. Values are quoted only where a shell requires it, because Docker keeps the quotes.
 fn format_variables(variables: &Variables) -> String {
     let line = |(name, value): (&&str, &String)| {
-        let is_plain = value.chars().all(|c| c.is_alphanumeric() || "_-.,:/[]@%+=".contains(c));
-        if is_plain { format!("{name}={value}\n") } else { format!("{name}='{}'\n", value.replace('\'', r"'\''")) }
+        // An IPv6 address in brackets is no pattern in an assignment.
+        let is_plain = value.chars().all(|c| is_plain_in_shell(c) || "[]".contains(c));
+        format!("{name}={}\n", if is_plain { value.clone() } else { shell_quote(value) })
     };
     variables.iter().map(line).collect()
 }

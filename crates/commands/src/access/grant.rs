@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{print_notice, sanitize};
+use leasehold_cli::output::{Format, print_notice, sanitize};
 use leasehold_client::{AccessChange, AccessRole, GrantAccess};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::token::AccessToken;
@@ -30,6 +30,18 @@ pub struct GrantArgs {
     /// Role to grant in the selected namespaces
     #[arg(long, default_value = "use", ignore_case = true, value_parser = lenient_enum::<Role>())]
     role: Role,
+    #[command(flatten)]
+    token: TokenArgs,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+/// Where a new token comes from, and where it goes.
+#[derive(Debug, clap::Args)]
+#[group(id = "new_token")]
+pub(super) struct TokenArgs {
     /// Register the token in this file instead of creating one. Repeating the command changes nothing
     #[arg(long, value_name = "FILE")]
     from_file: Option<PathBuf>,
@@ -37,37 +49,59 @@ pub struct GrantArgs {
     /// variables instead of the token
     #[arg(long, value_name = "DIR")]
     client_dir: Option<PathBuf>,
-    #[command(flatten)]
-    connection: ConnectionArgs,
-    #[command(flatten)]
-    output: OutputArgs,
 }
 
 pub(crate) async fn run(args: GrantArgs) -> Result<Exit, Failure> {
-    let GrantArgs { name, namespaces, role, from_file, client_dir, connection, output } = args;
-    let token = from_file.as_deref().map_or_else(|| Ok(AccessToken::generate()), read_token)?;
+    let GrantArgs { name, namespaces, role, token, connection, output } = args;
     let namespaces: Vec<String> = namespaces.into_iter().flat_map(|NamespacePatterns(patterns)| patterns).collect();
-    // Stage the files first, so that no token is issued that cannot be stored.
-    let client_settings = match &client_dir {
-        Some(dir) => Some(Box::pin(ClientSettings::stage(dir, &connection, &token, &namespaces)).await?),
-        None => None,
+    let grant = |token_sha256| {
+        let (name, namespaces, role) = (name.clone(), namespaces.clone(), AccessRole::from(role).into());
+        AccessChange::Grant(GrantAccess { name, token_sha256, role, namespaces })
     };
-    let (token_sha256, role) = (token.sha256().to_vec(), AccessRole::from(role).into());
-    let grant = AccessChange::Grant(GrantAccess { name: name.clone(), token_sha256, role, namespaces });
-    if from_file.is_some() {
-        change_access(&connection.client_options(), grant).await?;
-    } else {
-        register_token(&connection.client_options(), grant, &name).await?;
+    token.issue(&name, &namespaces, &connection, output.output, grant).await
+}
+
+impl TokenArgs {
+    /// Submits the change that registers the token's hash, and stores or prints the token.
+    pub(super) async fn issue(
+        self,
+        name: &str,
+        namespaces: &[String],
+        connection: &ConnectionArgs,
+        format: Format,
+        change: impl FnOnce(Vec<u8>) -> AccessChange,
+    ) -> Result<Exit, Failure> {
+        let token = self.from_file.as_deref().map_or_else(|| Ok(AccessToken::generate()), read_token)?;
+        let change = change(token.sha256().to_vec());
+        let is_rotation = matches!(change, AccessChange::Rotate(_));
+        // Stage the files first, so that no token is issued that cannot be stored.
+        let client_settings = match &self.client_dir {
+            Some(dir) => {
+                Some(Box::pin(ClientSettings::stage(dir, connection, name, &token, namespaces, is_rotation)).await?)
+            }
+            None => None,
+        };
+        if self.from_file.is_some() {
+            change_access(&connection.client_options(), change).await?;
+        } else {
+            register_token(&connection.client_options(), change, name).await?;
+        }
+        let shown = sanitize(name);
+        if is_rotation {
+            print_notice(&format!(
+                "leasehold: the previous token stays valid until you run `leasehold access rotate {shown} --finish`"
+            ));
+        }
+        match client_settings {
+            Some(client_settings) => client_settings.commit_and_print(name, format)?,
+            // A pipeline's log must not receive the token.
+            None if self.from_file.is_some() => print_result(format, &json!({ "name": name }), || {
+                print_notice(&format!("leasehold: the token is registered for {shown}"));
+            })?,
+            None => return print_token(&token, name, format),
+        }
+        Ok(Exit::Ok)
     }
-    match client_settings {
-        Some(client_settings) => client_settings.commit_and_print(&name, output.output)?,
-        // A pipeline's log must not receive the token.
-        None if from_file.is_some() => print_result(output.output, &json!({ "name": name }), || {
-            print_notice(&format!("leasehold: the token is registered for {}", sanitize(&name)));
-        })?,
-        None => return print_token(&token, &name, output.output),
-    }
-    Ok(Exit::Ok)
 }
 
 fn read_token(path: &Path) -> Result<AccessToken, Failure> {

@@ -1,5 +1,6 @@
 //! `leasehold access …`: manages principals, their roles and their access tokens.
 
+mod client_dir;
 mod client_settings;
 mod grant;
 mod locks;
@@ -8,7 +9,7 @@ mod require;
 
 use leasehold_cli::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms, print_notice, print_output, sanitize};
+use leasehold_cli::output::{self, Format, format_duration_ms, print_notice, print_output, sanitize, shell_quote};
 use leasehold_client::{
     AccessChange, AccessEntry, ClientOptions, DropOldAccess, ListAccessResponse, RevokeAccess, RotateAccess,
 };
@@ -49,8 +50,10 @@ pub struct RotateArgs {
     #[arg(value_parser = parse::parse_principal)]
     name: String,
     /// Revoke the previous token, once the new one is in use everywhere
-    #[arg(long)]
+    #[arg(long, conflicts_with = "new_token")]
     finish: bool,
+    #[command(flatten)]
+    token: grant::TokenArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
     #[command(flatten)]
@@ -113,6 +116,7 @@ pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
     let json = AccessJson { required, principals: entries.iter().map(PrincipalJson::from).collect() };
     print_result(args.output.output, &json, || {
         output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(principal_row));
+        changed_password_notices(&entries).for_each(|notice| print_notice(&notice));
         print_notice(if required {
             "leasehold: authentication is required: anonymous clients are rejected"
         } else {
@@ -138,16 +142,12 @@ pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
 
 pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
-    let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
+    let entries = list_access(&options).await?.entries;
+    let name = parse::find_principal(&entries, &args.name)?;
     if !args.finish {
-        let token = AccessToken::generate();
-        let rotate = RotateAccess { name: name.clone(), token_sha256: token.sha256().to_vec() };
-        register_token(&options, AccessChange::Rotate(rotate), &name).await?;
-        let shown = sanitize(&name);
-        print_notice(&format!(
-            "leasehold: the previous token stays valid until you run `leasehold access rotate {shown} --finish`"
-        ));
-        return print_token(&token, &name, args.output.output);
+        let namespaces = entries.iter().find(|entry| entry.name == name).map_or(&[][..], |entry| &entry.namespaces);
+        let rotate = |token_sha256| AccessChange::Rotate(RotateAccess { name: name.clone(), token_sha256 });
+        return args.token.issue(&name, namespaces, &args.connection, args.output.output, rotate).await;
     }
     let entry = change_access(&options, AccessChange::DropOld(DropOldAccess { name })).await?.unwrap_or_default();
     let row = [entry.name.clone(), credential_text(&entry)];
@@ -192,6 +192,18 @@ async fn register_token(options: &ClientOptions, token_change: AccessChange, nam
     changed.map(drop)
 }
 
+/// A password that was removed from the config files stays registered, because a node that is down may still have it.
+fn changed_password_notices(entries: &[AccessEntry]) -> impl Iterator<Item = String> {
+    let passwords = || entries.iter().filter(|entry| entry.configured && entry.tokens > 0);
+    let account = |entry: &AccessEntry| entry.name.rsplit_once('#').map(|(account, _)| account.to_owned());
+    let is_superseded =
+        move |old: &&AccessEntry| passwords().any(|new| account(new) == account(old) && new.age_ms < old.age_ms);
+    passwords().filter(is_superseded).map(|old| {
+        let name = shell_quote(&sanitize(&old.name));
+        format!("leasehold: this user has a newer password: if no config file has the old one, run `leasehold access revoke {name}`")
+    })
+}
+
 fn role_name(entry: &AccessEntry) -> String {
     strip_enum_prefix(entry.role().as_str_name(), "ACCESS_ROLE_")
 }
@@ -208,4 +220,23 @@ fn credential_text(entry: &AccessEntry) -> String {
 fn principal_row(entry: &AccessEntry) -> [String; 5] {
     let age = format_duration_ms(entry.age_ms / 1_000 * 1_000);
     [entry.name.clone(), role_name(entry), entry.namespaces.join(","), credential_text(entry), age]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_live_password_with_a_successor_is_pointed_out() {
+        let entries = [("app#1", 1, 900), ("app#2", 0, 800), ("app#3", 1, 700), ("other#1", 1, 999)];
+        let entries = entries.map(|(name, tokens, age_ms)| AccessEntry {
+            name: name.to_owned(),
+            configured: true,
+            tokens,
+            age_ms,
+            ..AccessEntry::default()
+        });
+        let notices: Vec<_> = changed_password_notices(&entries).collect();
+        assert!(matches!(&notices[..], [notice] if notice.contains("revoke 'app#1'")), "{notices:?}");
+    }
 }

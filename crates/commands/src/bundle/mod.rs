@@ -9,9 +9,8 @@ mod nodes;
 mod redact;
 mod settings;
 
-use std::fs::File;
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::time::UNIX_EPOCH;
 
 use flate2::Compression;
@@ -19,6 +18,7 @@ use flate2::write::GzEncoder;
 use leasehold_cli::args::ConnectionArgs;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
+use leasehold_cli::user_file::{self, Access};
 use leasehold_platform::settings::display_path;
 
 use self::redact::Redactor;
@@ -35,7 +35,7 @@ leasehold debug bundle --log node-2.log";
 
 #[derive(Debug, clap::Args)]
 pub struct BundleArgs {
-    /// Output file
+    /// File to create or replace, or - for stdout
     #[arg(long, value_name = "FILE", default_value = "leasehold-debug.tar.gz")]
     out: PathBuf,
     /// Additional log file to include; can be repeated
@@ -86,8 +86,9 @@ async fn run_command(args: BundleArgs) -> Result<Exit, Failure> {
         file.text = redactor.redact(&file.text);
         file.name = redactor.redact(&file.name).trim_end().to_owned();
     }
-    let failed = |error: io::Error| Failure::usage(format!("cannot write {}: {error}", display_path(&args.out)));
-    write_archive(&args.out, &files).map_err(failed)?;
+    let archive =
+        build_archive(&files).map_err(|error| Failure::internal(format!("cannot build the bundle: {error}")))?;
+    user_file::write("--out", &args.out, &archive, Access::Private)?;
     output::print_table(["FILE", "BYTES"], files.iter().map(|file| [file.name.clone(), file.text.len().to_string()]));
     output::print_notice(&format!("leasehold: wrote {}: attach it to your bug report", display_path(&args.out)));
     Ok(Exit::Ok)
@@ -102,10 +103,9 @@ fn version_text() -> String {
     format!("leasehold {version} {arch}\n{system}\nkernel {}", read("/proc/version"))
 }
 
-fn write_archive(path: &Path, files: &[BundleFile]) -> io::Result<()> {
-    let file = File::create(path)?;
-    let now = file.metadata()?.modified()?.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    let mut archive = tar::Builder::new(GzEncoder::new(file, Compression::default()));
+fn build_archive(files: &[BundleFile]) -> io::Result<Vec<u8>> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+    let mut archive = tar::Builder::new(GzEncoder::new(Vec::new(), Compression::default()));
     for BundleFile { name, text } in files {
         let mut header = tar::Header::new_gnu();
         header.set_size(text.len() as u64);
@@ -113,5 +113,5 @@ fn write_archive(path: &Path, files: &[BundleFile]) -> io::Result<()> {
         header.set_mtime(now);
         archive.append_data(&mut header, format!("leasehold-debug/{name}"), text.as_bytes())?;
     }
-    archive.into_inner()?.finish()?.flush()
+    archive.into_inner()?.finish()
 }

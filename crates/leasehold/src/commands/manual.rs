@@ -8,6 +8,7 @@ use clap_complete::Shell;
 use clap_mangen::Man;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
+use leasehold_cli::user_file::{Access, StagedFile};
 
 use crate::cli::Cli;
 
@@ -82,5 +83,5 @@ fn collect_pages(command: &clap::Command, pages: &mut Vec<ManPage>) -> std::io::
 
 fn write_page(dir: &Path, page: &ManPage) -> std::io::Result<()> {
     fs::create_dir_all(dir)?;
-    fs::write(dir.join(&page.name), &page.text)
+    StagedFile::new(&dir.join(&page.name), &page.text, Access::Umask)?.commit()
 }

@@ -28,6 +28,7 @@ mod lock_modes;
 mod lock_terminal;
 #[cfg(target_os = "linux")]
 mod lock_transparency;
+mod manual_answers;
 mod min_hold_and_slots;
 mod nested_locks;
 mod observe;

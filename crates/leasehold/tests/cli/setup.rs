@@ -40,6 +40,69 @@ fn client_dir_has_everything_that_a_client_needs() {
 }
 
 #[test]
+fn client_dir_replaces_only_files_that_are_as_it_wrote_them() {
+    let fixture = SecuredCluster::start();
+    let dir = fixture.cluster.dir.path().join("app");
+    let run_with_dir = |line: &str| {
+        run(fixture
+            .cluster
+            .command([])
+            .args(line.split(' '))
+            .arg("--client-dir")
+            .arg(&dir)
+            .current_dir(&fixture.cluster.dir))
+    };
+    let read = |name| fs::read_to_string(dir.join(name)).unwrap();
+    fs::create_dir(&dir).unwrap();
+    fs::write(dir.join("ca.pem"), "the CA of a database").unwrap();
+    assert_fails(run_with_dir("access grant app --namespace a"), 64, "ca.pem contains other certificates");
+    assert_eq!(fs::read_dir(&dir).unwrap().count(), 1);
+    fs::remove_file(dir.join("ca.pem")).unwrap();
+    run_with_dir("access grant app --namespace a").expect_success();
+
+    fs::remove_file(dir.join("token")).unwrap();
+    let unedited = run_with_dir("access grant other --namespace b").expect_success();
+    assert!(read("env").contains("NAMESPACE=b") && unedited.stderr.is_empty(), "{unedited:?}");
+
+    let (edited, token) = (read("env").replace("127.0.0.1", "locks.example.com"), read("token"));
+    fs::write(dir.join("env"), &edited).unwrap();
+    assert!(run_with_dir("access rotate other").expect_success().stderr.contains("kept"));
+    assert!(read("env") == edited && read("token") != token);
+
+    // The remedy of the warning, in a directory without checksums, as 0.3.0 wrote it.
+    let token = read("token");
+    assert_fails(run_with_dir("access rotate app"), 64, "already exists");
+    fs::remove_file(dir.join("env")).unwrap();
+    fs::remove_file(dir.join(".leasehold-checksums")).unwrap();
+    let renewed = run_with_dir("access rotate other --from-file app/token").expect_success();
+    assert!(!renewed.stderr.contains("kept") && read("env").contains("127.0.0.1") && read("token") == token);
+}
+
+#[test]
+fn backup_is_private_and_reaches_every_target_of_a_redirection() {
+    let cluster = Cluster::start();
+    let dir = tempfile::tempdir().unwrap();
+    let backup = |path: &str| run(cluster.command(["cluster", "backup", "--file", path]).current_dir(&dir));
+    eventually("a backup", || backup("new").code == 0);
+    assert_eq!(fs::metadata(dir.path().join("new")).unwrap().permissions().mode() & 0o777, 0o600);
+    symlink("target", dir.path().join("dangling")).unwrap();
+    fs::write(dir.path().join("linked"), "yesterday").unwrap();
+    fs::hard_link(dir.path().join("linked"), dir.path().join("twin")).unwrap();
+    for (path, written) in [("dangling", "target"), ("linked", "linked"), ("-", ""), ("/dev/stdout", "")] {
+        let printed = backup(path).expect_success().stdout;
+        let text = if written.is_empty() { printed } else { fs::read_to_string(dir.path().join(written)).unwrap() };
+        assert!(leasehold_consensus::Backup::parse(&text).is_ok(), "{path}: {text}");
+    }
+    assert_eq!(fs::read_to_string(dir.path().join("twin")).unwrap(), "yesterday");
+    backup("/dev/null").expect_success();
+    assert_fails(backup("missing/file"), 64, "missing/file");
+    if cfg!(target_os = "linux") {
+        assert_fails(backup("/dev/full"), 70, "No space left");
+    }
+    assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 5, "no other file is left");
+}
+
+#[test]
 fn token_from_file_is_registered_idempotently_and_never_printed() {
     let fixture = SecuredCluster::start();
     let token = AccessToken::generate();

@@ -79,7 +79,9 @@ impl Help {
         for line in rest.lines() {
             let text = line.trim();
             let indent = line.len() - line.trim_start().len();
-            let entries = if heading == "Commands:" { &mut help.commands } else { &mut help.options };
+            // The top level has one section of commands per task.
+            let is_command = heading == "Commands:" || help.usage == "leasehold <COMMAND>" && heading != "Options:";
+            let entries = if is_command { &mut help.commands } else { &mut help.options };
             if !help.notes.is_empty() || indent == 0 && !text.is_empty() && !is_heading(text) {
                 help.notes = help.notes + line.trim_end() + "\n";
             } else if indent == 0 && !text.is_empty() {

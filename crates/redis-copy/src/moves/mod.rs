@@ -88,7 +88,7 @@ pub(super) async fn move_locks(args: &MoveArgs) -> Result<(), Failure> {
     // If the source is closed, the application is already waiting, and a rehearsal would only lengthen the pause.
     let is_paused = mover.was_closed(from) || (from == Side::Redis && args.copy.cut_manually);
     let mut target = None;
-    if !is_paused || args.copy.dry_run {
+    if !is_paused || args.copy.dry_run || mover.is_closed_by_hand(from).await? {
         let mut rehearsal = mover.rehearse().await?;
         mover.check_lock_user_is_in_use(&mut rehearsal.plan);
         if args.copy.dry_run || !rehearsal.plan.problems.is_empty() {
@@ -120,7 +120,8 @@ impl<'a> Mover<'a> {
     async fn connect(args: &'a MoveArgs, forgets_skipped: bool) -> Result<Self, Failure> {
         let (clock, MoveArgs { to, copy: args }) = (Clock::system(), args);
         let start = clock.now();
-        let url = args.redis_server()?.url;
+        let server = args.redis_server()?;
+        let url = server.url.clone();
         let lock_user = args.lock_user.as_deref().filter(|_| !args.cut_manually);
         if !args.cut_manually && lock_user.is_none_or(|user| user == url.user.as_deref().unwrap_or("default")) {
             return Err(Failure::usage(
@@ -128,7 +129,7 @@ impl<'a> Mover<'a> {
                  a move closes Redis by disabling it",
             ));
         }
-        let mut copier = Copier::connect(args, *to, Procedure::Prepared).await?;
+        let mut copier = Copier::connect(args, server, *to, Procedure::Prepared).await?;
         let Some(record) = &mut copier.record else {
             return Err(rejected(format!(
                 "a move needs format level {LEVEL_NEEDED}, at which the cluster can close a namespace: upgrade all \
@@ -150,13 +151,15 @@ impl<'a> Mover<'a> {
         let mut group = None;
         if let Some(user) = lock_user {
             // The primary may have a new address, so that only its replicas identify it.
-            redis.servers.extend(list_replicas(&mut copier.redis).await?);
+            let replicas = list_replicas(&mut copier.redis).await?;
+            redis.servers.extend(replicas.iter().cloned());
             let known = found.details.redis.iter().filter(|it| it.is_same_as(&redis)).flat_map(|it| it.servers.clone());
-            let known = known.collect();
+            let known: Vec<_> = known.collect();
+            let others = replicas.into_iter().chain(known.iter().cloned()).collect();
             // A server that is down does no harm while Redis stays the owner.
             let stays_on_redis = *to == Side::Redis && found.owner == Some(Side::Redis);
             let mut connected =
-                RedisGroup::connect(&mut copier.redis, user, &known, args.force || stays_on_redis).await?;
+                RedisGroup::connect(&mut copier.redis, user, others, args.force || stays_on_redis).await?;
             // Closing is right for any server.
             if (*to, found.owner) != (Side::Cluster, Some(Side::Cluster)) {
                 connected.ensure_one_primary().await?;
@@ -170,6 +173,12 @@ impl<'a> Mover<'a> {
     /// Returns whether this command found a side closed.
     fn was_closed(&self, side: Side) -> bool {
         if side == Side::Cluster { self.found.is_closed } else { self.is_redis_open() == Some(false) }
+    }
+
+    /// Returns whether the source is a Redis whose lock user no move has disabled, so that no rehearsal has checked it.
+    async fn is_closed_by_hand(&mut self, source: Side) -> Result<bool, Failure> {
+        let (Side::Redis, Some(group)) = (source, &self.group) else { return Ok(false) };
+        Ok(group.closed_by(&mut self.copier.redis).await? != Some(self.redis.id))
     }
 
     /// Returns `None` if the operator closes and opens Redis.
@@ -276,6 +285,9 @@ impl<'a> Mover<'a> {
                 "Redis owns the locks, and the cluster is closed: let the lock clients use Redis".to_owned()
             }
             (None, Side::Cluster) => "the cluster owns the locks: keep the lock clients away from Redis".to_owned(),
+            (Some(group), Side::Cluster) if !group.skipped.is_empty() => {
+                format!("the cluster owns the locks, but the Redis at {} was not closed", group.skipped.join(", "))
+            }
             (Some(_), _) => format!("{owner} owns the locks, and {} is closed", owner.other()),
         }
     }

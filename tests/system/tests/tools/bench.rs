@@ -105,7 +105,7 @@ fn every_workload_reports_results_and_cleans_up() {
         ("try-busy --locks 70 --concurrency 8", &["held"]),
         ("mixed --locks 2 --concurrency 16", &["acquire", "release", "held", "handover", "get"]),
         ("sessions --sessions 50 --ttl 3s --renew-interval 100ms --connections 2", &["renew"]),
-        ("expiry --ttl 300ms --concurrency 4 --background 4", &["lag", "background"]),
+        ("expiry --ttl 1500ms --concurrency 4 --background 4", &["lag", "background"]),
     ] {
         run_and_check_bench(&cluster, line, operations);
         assert_no_locks_or_sessions(&cluster);

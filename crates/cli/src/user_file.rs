@@ -1,0 +1,183 @@
+//! Writes the files that a user names: backups, client directories, reports and plots.
+//!
+//! A file is replaced by a rename, so that a failure or a crash leaves the previous contents. Where a rename cannot work,
+//! or would not have the effect of `>`, the file is written in place, once the whole content is there.
+
+use std::fs::{self, File, Metadata, Permissions};
+use std::io::{self, ErrorKind, Write as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
+use std::path::{Path, PathBuf};
+
+use leasehold_platform::settings::display_path;
+use tempfile::NamedTempFile;
+
+use crate::exit::{Exit, Failure};
+use crate::output;
+
+/// As in the Linux kernel.
+const SYMLINKS_MAX: usize = 40;
+const ATTRIBUTE_BYTES_MAX: usize = 1 << 16;
+const ACL_ATTRIBUTE: &str = "system.posix_acl_access";
+
+/// Who may read a new file. An existing file keeps its owner, mode and ACL.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Access {
+    /// Only the owner.
+    Private,
+    /// As with a shell redirection.
+    Umask,
+}
+
+impl Access {
+    fn mode(self) -> u32 {
+        match self {
+            Self::Private => 0o600,
+            Self::Umask => 0o666,
+        }
+    }
+}
+
+/// New contents for a file. Dropping them leaves the file unchanged.
+#[derive(Debug)]
+pub struct StagedFile {
+    /// `None` for stdout.
+    destination: Option<PathBuf>,
+    contents: Vec<u8>,
+    access: Access,
+    /// The synced contents, beside the destination.
+    temporary: Option<NamedTempFile>,
+}
+
+impl StagedFile {
+    /// Fails if the file can be neither replaced nor written. The path `-` stands for stdout, and from then on, the
+    /// command's other output goes to stderr.
+    pub fn new(path: &Path, contents: &[u8], access: Access) -> io::Result<Self> {
+        let mut staged = Self { destination: None, contents: contents.to_vec(), access, temporary: None };
+        if is_stdout(path) {
+            output::reserve_stdout();
+            return Ok(staged);
+        }
+        let existing = fs::metadata(path).ok();
+        if existing.as_ref().is_some_and(Metadata::is_dir) || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
+            return Err(io::Error::new(
+                ErrorKind::IsADirectory,
+                "not a regular file, but a directory: add a file name",
+            ));
+        }
+        let destination = follow_links(path)?;
+        let is_writable = existing.is_some() && rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
+        // Private files are often read-only, as keys are, without being meant to last.
+        if existing.is_some() && !is_writable && access == Access::Umask {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
+        // A rename would detach a device, a pipe or an open descriptor from the new contents.
+        let needs_same_inode = |file: &Metadata| !file.is_file() || destination.starts_with("/proc");
+        if !(is_writable && existing.as_ref().is_some_and(needs_same_inode)) {
+            staged.temporary = match create_temporary(&destination, access) {
+                Ok(temporary) => Some(temporary),
+                Err(error) if is_writable && !is_storage_error(&error) => None,
+                Err(error) => return Err(error),
+            };
+        }
+        if let (Some(temporary), Some(existing)) = (&staged.temporary, &existing) {
+            if !existing.is_file() {
+                return Err(ErrorKind::PermissionDenied.into());
+            }
+            if copy_attributes(path, existing, temporary.as_file()).is_err() && is_writable {
+                staged.temporary = None;
+            }
+        }
+        if let Some(temporary) = &mut staged.temporary {
+            temporary.write_all(contents)?;
+            sync(temporary.as_file())?;
+        }
+        Ok(Self { destination: Some(destination), ..staged })
+    }
+
+    pub fn commit(self) -> io::Result<()> {
+        let Some(destination) = &self.destination else {
+            return output::write_stdout(&self.contents);
+        };
+        match self.temporary.map(|temporary| temporary.persist(destination).map_err(|failed| failed.error)) {
+            // A directory can be writable without being readable.
+            Some(Ok(_)) => return File::open(parent_of(destination)).map_or(Ok(()), |dir| sync(&dir)),
+            Some(Err(error)) if is_storage_error(&error) => return Err(error),
+            // For example a single file that is mounted into a container.
+            Some(Err(_)) | None => {}
+        }
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(self.access.mode()).open(destination)?;
+        file.write_all(&self.contents)?;
+        sync(&file)
+    }
+}
+
+pub fn is_stdout(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// Creates or replaces the file that `flag` names.
+pub fn write(flag: &str, path: &Path, contents: &[u8], access: Access) -> Result<(), Failure> {
+    StagedFile::new(path, contents, access).and_then(StagedFile::commit).map_err(|error| failure(flag, path, &error))
+}
+
+/// Fails if [`write`] would, so that a long run does not end without its file. Changes nothing.
+pub fn check(flag: &str, path: Option<&Path>) -> Result<(), Failure> {
+    let Some(path) = path else { return Ok(()) };
+    StagedFile::new(path, b"", Access::Private).map(drop).map_err(|error| failure(flag, path, &error))
+}
+
+pub fn failure(flag: &str, path: &Path, error: &io::Error) -> Failure {
+    let exit = if is_storage_error(error) || is_stdout(path) { Exit::Internal } else { Exit::Usage };
+    Failure::new(exit, format!("{flag}: cannot write {}: {error}", display_path(path)))
+}
+
+/// Returns whether the storage has failed, and not the choice of the path. Writing in place would then lose the file.
+fn is_storage_error(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
+        || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
+}
+
+/// Also follows a link whose target does not exist yet. Stops at `/proc`, whose links stand for open descriptors.
+fn follow_links(path: &Path) -> io::Result<PathBuf> {
+    let mut path = std::path::absolute(path)?;
+    for _ in 0..SYMLINKS_MAX {
+        let dir = fs::canonicalize(parent_of(&path))?;
+        match fs::read_link(&path) {
+            Ok(target) if !dir.starts_with("/proc") => path = dir.join(target),
+            _ => return Ok(dir.join(path.file_name().unwrap_or_default())),
+        }
+    }
+    Err(rustix::io::Errno::LOOP.into())
+}
+
+fn parent_of(path: &Path) -> &Path {
+    path.parent().unwrap_or(path)
+}
+
+fn create_temporary(destination: &Path, access: Access) -> io::Result<NamedTempFile> {
+    let created =
+        tempfile::Builder::new().permissions(Permissions::from_mode(access.mode())).tempfile_in(parent_of(destination));
+    // The message would name the temporary file.
+    created.map_err(|error| error.kind().into())
+}
+
+fn copy_attributes(path: &Path, from: &Metadata, to: &File) -> io::Result<()> {
+    let owner = fchown(to, Some(from.uid()), Some(from.gid()));
+    to.set_permissions(from.permissions()).and(owner).and(copy_acl(path, to))
+}
+
+/// Without the ACL, its users would lose access, and its mask would become the permissions of the group.
+fn copy_acl(from: &Path, to: &File) -> io::Result<()> {
+    let mut acl = vec![0; ATTRIBUTE_BYTES_MAX];
+    let Ok(length) = rustix::fs::getxattr(from, ACL_ATTRIBUTE, &mut acl[..]) else { return Ok(()) };
+    Ok(rustix::fs::fsetxattr(to, ACL_ATTRIBUTE, &acl[..length], rustix::fs::XattrFlags::empty())?)
+}
+
+/// Pipes, terminals and some network file systems cannot sync.
+fn sync(file: &File) -> io::Result<()> {
+    match file.sync_all() {
+        Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
+        synced => synced,
+    }
+}
