@@ -45,6 +45,19 @@ pub(crate) async fn upgrade_cluster(deployment: &mut Deployment, runbook: &mut R
     load.finish("a stop of the leader").await
 }
 
+pub(crate) async fn switch_off_and_on(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    let nodes = deployment.running_ids();
+    deployment.run(1, "leasehold acquire weekend --ttl 10m").await?;
+    for command in [runbook.expect_command("systemctl stop")?, runbook.expect_command("systemctl start")?] {
+        for id in &nodes {
+            deployment.run(*id, &command).await?;
+        }
+    }
+    deployment.run(1, &runbook.expect_command("leasehold cluster health")?).await?;
+    ensure!(deployment.run(1, "leasehold ls").await?.contains("weekend"), "the lock should still be held");
+    Ok(())
+}
+
 pub(crate) async fn change_membership(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     deployment.start_node(4, &runbook.expect_command("leasehold serve --node-id 4 --join")?)?;
     deployment.wait_until_ready(4).await?;

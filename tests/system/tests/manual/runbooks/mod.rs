@@ -34,6 +34,7 @@ async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Resu
         "One node" => Box::pin(bootstrap::bootstrap_one_node(deployment, runbook)).await,
         "Three nodes" => Box::pin(bootstrap::bootstrap_three_nodes(deployment, runbook)).await,
         "Upgrade" => Box::pin(maintenance::upgrade_cluster(deployment, runbook)).await,
+        "Switch the cluster off" => Box::pin(maintenance::switch_off_and_on(deployment, runbook)).await,
         "Add, remove and move nodes" => Box::pin(maintenance::change_membership(deployment, runbook)).await,
         "Disk full" => Box::pin(failures::recover_from_full_disk(deployment, runbook)).await,
         "No failure tolerance left" => Box::pin(failures::restore_fault_tolerance(deployment, runbook)).await,
