@@ -222,6 +222,10 @@ impl ConnectionArgs {
         ]
     }
 
+    pub fn credential_files(&self) -> impl Iterator<Item = PathBuf> {
+        self.credential_env_vars().into_iter().filter_map(|(_, path)| path)
+    }
+
     pub fn timeout(&self) -> Duration {
         self.timeout.unwrap_or(TIMEOUT_DEFAULT)
     }

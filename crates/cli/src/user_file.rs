@@ -105,8 +105,10 @@ impl StagedFile {
             // For example a single file that is mounted into a container.
             Some(Err(_)) | None => {}
         }
-        let mut file =
-            File::options().write(true).create(true).truncate(true).mode(self.access.mode()).open(destination)?;
+        // The shell has already chosen between `>` and `>>` for an open descriptor.
+        let (is_descriptor, mut options) = (destination.starts_with("/proc"), File::options());
+        options.write(true).create(true).append(is_descriptor).truncate(!is_descriptor).mode(self.access.mode());
+        let mut file = options.open(destination)?;
         file.write_all(&self.contents)?;
         sync(&file)
     }
@@ -125,6 +127,15 @@ pub fn write(flag: &str, path: &Path, contents: &[u8], access: Access) -> Result
 pub fn check(flag: &str, path: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = path else { return Ok(()) };
     StagedFile::new(path, b"", Access::Private).map(drop).map_err(|error| failure(flag, path, &error))
+}
+
+/// Fails if `path` is one of the files that the command reads, such as the cluster secret.
+pub fn check_not_input(flag: &str, path: &Path, inputs: impl IntoIterator<Item = PathBuf>) -> Result<(), Failure> {
+    let id = |path: &Path| fs::metadata(path).ok().filter(Metadata::is_file).map(|file| (file.dev(), file.ino()));
+    if id(path).is_some() && inputs.into_iter().any(|input| id(&input) == id(path)) {
+        return Err(Failure::usage(format!("{flag}: this command reads {}: use another file", display_path(path))));
+    }
+    Ok(())
 }
 
 pub fn failure(flag: &str, path: &Path, error: &io::Error) -> Failure {

@@ -36,6 +36,7 @@ pub(super) async fn run(args: BackupArgs, read_backup: ReadBackup) -> Result<Exi
         }
     };
     if let Some(path) = &args.file {
+        user_file::check_not_input("--file", path, args.connection.credential_files())?;
         user_file::write("--file", path, text.as_bytes(), Access::Private)?;
     } else {
         output::print_bytes(text.as_bytes());

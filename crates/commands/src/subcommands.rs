@@ -23,7 +23,7 @@ const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOL
 // A doc comment would replace the description of `leasehold` itself.
 #[derive(Debug, Subcommand)]
 pub enum ClientCommand {
-    /// Inspect and manage the cluster
+    /// Check the health of the cluster, change its members, or back it up
     #[command(subcommand)]
     Cluster(ClusterCommand),
     /// Show and change limits

@@ -2,7 +2,7 @@
 
 use std::fs::{self, DirBuilder};
 use std::io;
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
 use leasehold_cli::exit::Failure;
@@ -45,6 +45,10 @@ impl ClientDir {
             let remedy = if is_rotation { ", or delete the file if it is this principal's" } else { "" };
             return Err(Failure::usage(format!("{FLAG}: {path} already exists: use another directory{remedy}")));
         }
+        if is_rotation && !has_token {
+            let path = display_path(&path);
+            print_notice(&format!("leasehold: warning: {path} had no token, so no client may be reading it yet"));
+        }
         Ok(Self { path, has_token, principal: principal.to_owned(), files: Vec::new() })
     }
 
@@ -65,7 +69,7 @@ impl ClientDir {
                 contents.push((name, text.clone()));
             } else if self.has_token {
                 print_notice(&format!(
-                    "leasehold: warning: kept {path}, which differs from the current settings and may have been edited: \
+                    "leasehold: warning: kept {path}, which may have been edited, although it differs from the cluster's current state: \
                      to renew it, delete it, and repeat this command with `--from-file {}`",
                     display_path(&self.path.join(TOKEN_FILE))
                 ));
@@ -83,11 +87,17 @@ impl ClientDir {
         Ok(())
     }
 
+    /// A file that is added beside an existing token gets its owner, which is usually the application's user.
     pub(super) fn commit(self) -> Result<(), Failure> {
-        self.files
-            .into_iter()
-            .try_for_each(StagedFile::commit)
-            .map_err(|error| user_file::failure(FLAG, &self.path, &error))
+        let token = fs::metadata(self.path.join(TOKEN_FILE));
+        let mut added = vec![self.path.join("env"), self.path.join("ca.pem"), self.path.join(CHECKSUM_FILE)];
+        added.retain(|path| path.symlink_metadata().is_err());
+        let committed = self.files.into_iter().try_for_each(StagedFile::commit);
+        if let Ok(token) = token {
+            // Only root may do so.
+            added.iter().for_each(|path| _ = lchown(path, Some(token.uid()), Some(token.gid())));
+        }
+        committed.map_err(|error| user_file::failure(FLAG, &self.path, &error))
     }
 }
 

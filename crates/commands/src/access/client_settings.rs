@@ -37,6 +37,12 @@ impl ClientSettings {
         let mut dir = ClientDir::open(dir, principal, token, is_rotation)?;
         let mut variables = address_variables(&connection.client_options()).await?;
         warn_about_closed_ports(&variables).await;
+        if variables.contains_key("LEASEHOLD_REDIS_SENTINELS") && patterns.len() > 1 {
+            print_notice(
+                "leasehold: warning: Redis clients ignore LEASEHOLD_NAMESPACE, and use the nodes' redis.namespace if the \
+                 token covers it: the same name in two namespaces is two locks",
+            );
+        }
         variables.insert("LEASEHOLD_NAMESPACE", first_namespace(patterns).to_owned());
         variables.insert("LEASEHOLD_TOKEN_FILE", dir.path.join(TOKEN_FILE).display().to_string());
         let mut contents = Vec::new();

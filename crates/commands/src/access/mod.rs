@@ -145,9 +145,13 @@ pub(super) async fn rotate(args: RotateArgs) -> Result<Exit, Failure> {
     let entries = list_access(&options).await?.entries;
     let name = parse::find_principal(&entries, &args.name)?;
     if !args.finish {
-        let namespaces = entries.iter().find(|entry| entry.name == name).map_or(&[][..], |entry| &entry.namespaces);
+        let entry = entries.into_iter().find(|entry| entry.name == name).unwrap_or_default();
         let rotate = |token_sha256| AccessChange::Rotate(RotateAccess { name: name.clone(), token_sha256 });
-        return args.token.issue(&name, namespaces, &args.connection, args.output.output, rotate).await;
+        let mut issued = args.token.issue(&name, &entry.namespaces, &args.connection, args.output.output, rotate).await;
+        if let (Err(Failure { message, .. }), 2) = (&mut issued, entry.tokens) {
+            message.push_str("\n`--finish` locks out each client that does not have the newer token yet");
+        }
+        return issued;
     }
     let entry = change_access(&options, AccessChange::DropOld(DropOldAccess { name })).await?.unwrap_or_default();
     let row = [entry.name.clone(), credential_text(&entry)];

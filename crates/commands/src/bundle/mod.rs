@@ -72,6 +72,8 @@ pub fn run(args: BundleArgs) -> crate::CommandFuture {
 }
 
 async fn run_command(args: BundleArgs) -> Result<Exit, Failure> {
+    let inputs = args.connection.credential_files().chain(args.log.clone()).chain(args.config.clone());
+    user_file::check_not_input("--out", &args.out, inputs)?;
     let settings = settings::collect(args.config);
     let mut files =
         vec![BundleFile::new("version.txt", version_text()), BundleFile::new("settings.txt", settings.text)];

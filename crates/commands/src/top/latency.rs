@@ -4,7 +4,7 @@
 //! counts only as far as those do not explain it.
 
 use leasehold_cli::output::{self, format_age_ms, print_output};
-use leasehold_client::{LatencyResponse, NodeLatency, RoundTrip, TopEntry};
+use leasehold_client::{LatencyResponse, NodeLatency, RoundTrip, TopEntry, TopResponse};
 use serde::Serialize;
 
 /// Shorter times are normal. A sync on a network disk takes up to 5 ms, and a round trip between zones 2 ms.
@@ -51,11 +51,13 @@ pub(super) struct Diagnosis {
     causes: Vec<Cause>,
     /// Standby leaders wait for days, so a queue that does not move is no cause by itself.
     waiters: u64,
+    /// Clients retry these calls, which only makes them look slow.
+    rate_limited: u64,
     missing_nodes: Vec<u64>,
 }
 
 impl Diagnosis {
-    pub(super) fn new(LatencyResponse { nodes, missing_nodes }: LatencyResponse, contended_locks: &[TopEntry]) -> Self {
+    pub(super) fn new(LatencyResponse { nodes, missing_nodes }: LatencyResponse, top: &TopResponse) -> Self {
         let candidates = [
             queueing(&nodes),
             largest(nodes.iter().filter_map(disk)),
@@ -65,8 +67,9 @@ impl Diagnosis {
         let mut causes: Vec<_> = candidates.into_iter().flatten().filter(|cause| cause.ms >= CAUSE_MS_MIN).collect();
         causes.sort_by(|one, other| other.ms.total_cmp(&one.ms));
         if causes.iter().all(|cause| cause.cause != Kind::Queueing) {
-            causes.extend(contended_locks.iter().find_map(polling));
+            causes.extend(top.contended_locks.iter().find_map(polling));
         }
+        let rate_limited = top.namespaces.iter().map(|namespace| namespace.rate_limited).sum();
         let waiters = nodes.iter().map(|node| node.waiters).max().unwrap_or(0);
         let row = |node: &NodeLatency| {
             let NodeLatency { commit_ms, disk_ms, cpu_wait_ms, queue_ms, .. } = *node;
@@ -74,7 +77,7 @@ impl Diagnosis {
             NodeRow { node: node.node, commit_ms, disk_ms, peers_ms, cpu_wait_ms, queue_ms }
         };
         let window_ms = nodes.iter().map(|node| node.window_ms).max().unwrap_or(0);
-        Self { window_ms, nodes: nodes.iter().map(row).collect(), causes, waiters, missing_nodes }
+        Self { window_ms, nodes: nodes.iter().map(row).collect(), causes, waiters, rate_limited, missing_nodes }
     }
 
     /// Returns the number of lines that [`Self::print`] prints.
@@ -99,7 +102,11 @@ impl Diagnosis {
         let label = |index| if index == 0 { "Slowest" } else { "Also" };
         let causes = self.causes.iter().enumerate();
         let mut lines: Vec<_> = causes.map(|(index, cause)| format!("{}: {}", label(index), cause.message)).collect();
-        let unknown = |node| format!("Unknown: node {node} is unreachable, or an older version");
+        if self.rate_limited > 0 {
+            let (label, count) = (label(lines.len()), self.rate_limited);
+            lines.push(format!("{label}: rate limit: {count} calls had to retry: see `leasehold rate-limit ls`"));
+        }
+        let unknown = |node| format!("Unknown: node {node} has not responded in time, or is an older version");
         lines.extend(self.missing_nodes.iter().map(unknown));
         if lines.is_empty() {
             lines.push(match self.nodes.iter().filter_map(|row| row.commit_ms).reduce(f64::max) {
@@ -125,7 +132,7 @@ fn queueing(nodes: &[NodeLatency]) -> Option<Cause> {
     let calls: u64 = nodes.iter().map(|node| node.calls).sum();
     (queued > 0).then(|| {
         let mean = format_ms(total_ms / queued as f64);
-        let message = format!("queueing: {queued} acquires waited {mean} for a holder: see the contended locks above");
+        let message = format!("queueing: {queued} acquires waited {mean} for a holder, in all namespaces together");
         // Each acquire is followed by a release.
         Cause { cause: Kind::Queueing, nodes: Vec::new(), ms: total_ms / queued.max(calls / 2) as f64, message }
     })
@@ -216,20 +223,23 @@ mod tests {
             });
             change(&mut nodes);
             let response = |missing_nodes| LatencyResponse { nodes: nodes.to_vec(), missing_nodes };
-            let lines = |missing_nodes| Diagnosis::new(response(missing_nodes), &[]).conclusions();
+            let lines = |missing_nodes| Diagnosis::new(response(missing_nodes), &TopResponse::default()).conclusions();
             assert!(matches!(&lines(vec![])[..], [line] if line.starts_with(expected)), "{:?}", lines(vec![]));
             assert!(lines(vec![3]).iter().all(|line| !line.starts_with("A commit")), "a silent node may be the cause");
         }
     }
 
     #[test]
-    fn polling_is_a_cause_but_a_standby_is_not() {
+    fn polling_and_rate_limits_are_causes_but_a_standby_is_not() {
         let nodes = vec![NodeLatency { node: 1, commit_ms: Some(2.0), waiters: 1, ..NodeLatency::default() }];
-        let lines = |contended| {
-            let lock = TopEntry { name: "hot".to_owned(), calls: 100, contended, ..TopEntry::default() };
-            Diagnosis::new(LatencyResponse { nodes: nodes.clone(), missing_nodes: Vec::new() }, &[lock]).conclusions()
+        let lines = |contended, rate_limited| {
+            let entry = TopEntry { name: "hot".to_owned(), calls: 100, contended, rate_limited, ..TopEntry::default() };
+            let top =
+                TopResponse { contended_locks: vec![entry.clone()], namespaces: vec![entry], ..TopResponse::default() };
+            Diagnosis::new(LatencyResponse { nodes: nodes.clone(), missing_nodes: Vec::new() }, &top).conclusions()
         };
-        assert_eq!(lines(90), ["Slowest: queueing: 90 of 100 calls for hot found it held"]);
-        assert!(lines(1)[0].starts_with("A commit takes") && lines(1)[1].starts_with("Also: queueing"));
+        assert!(lines(0, 4)[0].starts_with("Slowest: rate limit: 4 calls"));
+        assert_eq!(lines(90, 0), ["Slowest: queueing: 90 of 100 calls for hot found it held"]);
+        assert!(lines(1, 0)[0].starts_with("A commit takes") && lines(1, 0)[1].starts_with("Also: queueing"));
     }
 }

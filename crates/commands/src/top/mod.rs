@@ -64,7 +64,7 @@ pub(super) async fn run(args: TopArgs) -> Result<Exit, Failure> {
     if args.once || args.output.output == Format::Json || !io::stdout().is_terminal() {
         let (top, latency) = tokio::join!(fetch(LIMIT_DEFAULT), fetch_latency());
         let top = diagnose(&options, top).await?;
-        let latency = latency.map(|latency| Diagnosis::new(latency, &top.contended_locks));
+        let latency = latency.map(|latency| Diagnosis::new(latency, &top));
         let json = ExtendedTopJson { top: TopJson::from(&top), latency: latency.as_ref().ok() };
         print_result(args.output.output, &json, || print_tables(&top, &latency, ""))?;
         return Ok(Exit::Ok);
@@ -72,8 +72,10 @@ pub(super) async fn run(args: TopArgs) -> Result<Exit, Failure> {
     let mut has_connected = false;
     loop {
         let latency = fetch_latency().await;
-        // One more line may name a contended lock.
-        let lines = 1 + latency.as_ref().map_or(0, |latency| Diagnosis::new(latency.clone(), &[]).line_count());
+        // Two more lines may name a contended lock and a rate limit.
+        let lines = 2 + latency
+            .as_ref()
+            .map_or(0, |latency| Diagnosis::new(latency.clone(), &TopResponse::default()).line_count());
         match fetch(rows_per_table(lines)).await {
             Err(error @ Error::Unavailable { .. }) if has_connected => {
                 output::print_bytes(CLEAR_SCREEN);
@@ -84,7 +86,7 @@ pub(super) async fn run(args: TopArgs) -> Result<Exit, Failure> {
                 if !output::print_bytes(CLEAR_SCREEN) {
                     return Ok(Exit::Ok);
                 }
-                let latency = latency.map(|latency| Diagnosis::new(latency, &top.contended_locks));
+                let latency = latency.map(|latency| Diagnosis::new(latency, &top));
                 print_tables(&top, &latency, " (Ctrl-C to quit)");
                 has_connected = true;
             }

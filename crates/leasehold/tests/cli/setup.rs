@@ -95,6 +95,8 @@ fn backup_is_private_and_reaches_every_target_of_a_redirection() {
     }
     assert_eq!(fs::read_to_string(dir.path().join("twin")).unwrap(), "yesterday");
     backup("/dev/null").expect_success();
+    let bundle = ["debug", "bundle", "--log", "twin", "--out", "./twin"];
+    assert_fails(run(cluster.command(bundle).current_dir(&dir)), 64, "this command reads");
     assert_fails(backup("missing/file"), 64, "missing/file");
     if cfg!(target_os = "linux") {
         assert_fails(backup("/dev/full"), 70, "No space left");
