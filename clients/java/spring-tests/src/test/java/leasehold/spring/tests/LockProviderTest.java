@@ -52,7 +52,7 @@ class LockProviderTest {
     @Test
     void rejectedLockAtLeastForFallsBackWithOneWarning() {
         try (var log = new CapturedLog("cannot acquire report")) {
-            var configuration = reportConfiguration(Duration.ofDays(3), Duration.ofDays(2));
+            var configuration = reportConfiguration(Duration.ofDays(40), Duration.ofDays(31));
             provider.lock(configuration).orElseThrow().unlock();
             assertTrue(locks.leader("report").orElseThrow().remaining().toHours() >= 23);
             assertTrue(provider.lock(configuration).isEmpty());
