@@ -11,7 +11,7 @@ from .._common.log import log
 from .._common.timers import Bucket
 from .._connection.call import Call, Destination
 from .._connection.failure import describe_error
-from .._selection.constants import PAUSE_MS, TRY_LOCK_MS, UNREACHABLE_MS
+from .._selection.constants import PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from ..errors import LeaseholdError
 from .cluster import Cluster
 from .engine import Engine, exit_error
@@ -34,6 +34,8 @@ class Hold:
     reporter: Optional[Reporter] = None
     acquirer = 0
     """The `Actor.number` of the thread or task that started the acquire."""
+    _missed_limit_count = 0
+    """How often the wait for a background release should have ended during a pause."""
     is_stopped = False
     """Whether the program is exiting, so that the wait or the work must end."""
 
@@ -280,6 +282,10 @@ class Hold:
         release = cluster.releases.find_blocking(self._lock_keys()) if cluster.releases.pending and not self._is_starting else None
         if release:
             limit = min(max(self._wait_deadline, self._resumed_at + TRY_LOCK_MS), self._resumed_at + UNREACHABLE_MS)
+            # No timer reveals a pause before the first step.
+            if now > limit + PAUSE_MS and self._missed_limit_count < PAUSES_MAX:
+                self._missed_limit_count += 1
+                self._resumed_at, limit = now, now + TRY_LOCK_MS
             if now < limit:
                 release.add_callback(self.wake)
                 return limit
