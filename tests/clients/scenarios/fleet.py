@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import signal
 from functools import partial
-from pathlib import Path
 
 from harness.checks import require_equal
 from harness.cluster import Cluster
@@ -15,23 +13,20 @@ from harness.driver import Driver, Handle
 from harness.trial import Scenario, Trial
 from launcher.cluster import Node
 
+from .steps import node_cpu_s
+
 PROCESSES, CLIENTS_PER_PROCESS = 4, 500
 MEASURE_S = 10
 # Longer than the default TTL, so that a lock that is no longer renewed has expired.
 AFTER_CRASH_S = 35
 
 
-def _cpu_s(node: Node) -> float:
-    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(") ")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 async def _describe_cost(nodes: list[Node]) -> str:
-    before = [_cpu_s(node) for node in nodes]
+    before = [node_cpu_s(node) for node in nodes]
     await asyncio.sleep(MEASURE_S)
     parts = []
     for node, start in zip(nodes, before):
-        cpu, metrics = (_cpu_s(node) - start) / MEASURE_S, await node.metrics()
+        cpu, metrics = (node_cpu_s(node) - start) / MEASURE_S, await node.metrics()
         connections = sum(int(value) for name, value in metrics.items() if name.startswith("leasehold_connections{"))
         role = "leader" if metrics["leasehold_is_leader"] == "1" else "follower"
         parts.append(f"{role} {cpu:.0%} of a core, {int(metrics['leasehold_memory_bytes']) >> 20} MiB, {connections} connections")

@@ -4,18 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import collections
-import os
 import random
 import resource
 import statistics
 import time
 from functools import partial
-from pathlib import Path
 
 from harness import wire
 from harness.checks import until
 from harness.driver import Driver, Handle
 from harness.trial import MIXED, Scenario, Trial
+
+from .steps import node_cpu_s
 
 ROUNDS = 10
 HOLD_S = 0.03
@@ -86,17 +86,13 @@ async def ping_cost(trial: Trial) -> None:
         trial.cleanup.callback(transport.close)
         transports.append(transport)
 
-    def cpu_s() -> float:
-        fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
     await asyncio.sleep(1)
-    start, cpu_before, sent = time.monotonic(), cpu_s(), 0
+    start, cpu_before, sent = time.monotonic(), node_cpu_s(node), 0
     while (elapsed := time.monotonic() - start) < seconds:
         for sent in range(sent + 1, int(elapsed / interval_s * count) + 1):
             transports[sent % count].write(ping)
         await asyncio.sleep(0.001)
-    trial.report = f"{responses / elapsed:.0f} pings per second use {(cpu_s() - cpu_before) / elapsed:.2f} of a core"
+    trial.report = f"{responses / elapsed:.0f} pings per second use {(node_cpu_s(node) - cpu_before) / elapsed:.2f} of a core"
 
 
 SCENARIOS = [

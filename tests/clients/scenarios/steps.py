@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+
 from harness.addresses import private_ips
 from harness.checks import require, until
 from harness.cluster import LONG_TTL_MS, Cluster
@@ -9,6 +12,11 @@ from harness.driver import Driver, Handle
 from harness.proxy import Proxy
 from harness.trial import Trial
 from launcher.cluster import Node
+
+
+def node_cpu_s(node: Node) -> float:
+    fields = Path(f"/proc/{node.process.pid}/stat").read_text().rpartition(")")[2].split()
+    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
 async def one_node(trial: Trial) -> tuple[Cluster, Proxy, Driver]:
