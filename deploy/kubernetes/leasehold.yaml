@@ -128,7 +128,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
       - name: leasehold
-        image: leasehold:0.3.0
+        image: leasehold:0.4.0
         imagePullPolicy: IfNotPresent
         args:
         - serve
