@@ -123,10 +123,10 @@ pub fn write(flag: &str, path: &Path, contents: &[u8], access: Access) -> Result
     StagedFile::new(path, contents, access).and_then(StagedFile::commit).map_err(|error| failure(flag, path, &error))
 }
 
-/// Fails if [`write`] would, so that a long run does not end without its file. Changes nothing.
+/// Fails if [`write`] would for a report or a plot, so that a long run does not end without its file. Changes nothing.
 pub fn check(flag: &str, path: Option<&Path>) -> Result<(), Failure> {
     let Some(path) = path else { return Ok(()) };
-    StagedFile::new(path, b"", Access::Private).map(drop).map_err(|error| failure(flag, path, &error))
+    StagedFile::new(path, b"", Access::Umask).map(drop).map_err(|error| failure(flag, path, &error))
 }
 
 /// Fails if `path` is one of the files that the command reads, such as the cluster secret.
@@ -190,5 +190,56 @@ fn sync(file: &File) -> io::Result<()> {
     match file.sync_all() {
         Err(error) if matches!(error.kind(), ErrorKind::InvalidInput | ErrorKind::Unsupported) => Ok(()),
         synced => synced,
+    }
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use rustix::fs::{XattrFlags, getxattr, setxattr};
+    use rustix::process::{Uid, geteuid};
+
+    use super::*;
+
+    const NOBODY: u32 = 65_534;
+
+    #[test]
+    fn check_rejects_read_only_file_as_write_does() {
+        // Root can write to any file. Linux has a user id per thread, so other tests are not affected.
+        let as_ordinary_user = || {
+            if geteuid().is_root() {
+                rustix::thread::set_thread_uid(Uid::from_raw(NOBODY)).unwrap();
+            }
+            // Other users may be unable to enter $TMPDIR.
+            let dir = tempfile::tempdir_in("/tmp").unwrap();
+            let path = dir.path().join("plot.svg");
+            fs::write(&path, "old").unwrap();
+            check("--svg", Some(&path)).unwrap();
+            fs::set_permissions(&path, Permissions::from_mode(0o444)).unwrap();
+            let failure = write("--svg", &path, b"new", Access::Umask).unwrap_err();
+            assert_eq!(check("--svg", Some(&path)).unwrap_err().message, failure.message);
+        };
+        std::thread::spawn(as_ordinary_user).join().unwrap();
+    }
+
+    #[test]
+    #[expect(clippy::print_stderr, reason = "reports a skipped test")]
+    fn replaced_file_keeps_its_acl() {
+        // The kernel's format: a version, then a tag, permissions and an id for the owner, one user, the group, the mask
+        // and others.
+        let entries =
+            [(1_u16, 6_u16, u32::MAX), (2, 4, NOBODY), (4, 0, u32::MAX), (16, 4, u32::MAX), (32, 0, u32::MAX)];
+        let mut acl = 2_u32.to_le_bytes().to_vec();
+        for (tag, permissions, id) in entries {
+            acl.extend([&tag.to_le_bytes()[..], &permissions.to_le_bytes(), &id.to_le_bytes()].concat());
+        }
+        let file = NamedTempFile::new().unwrap();
+        if let Err(error) = setxattr(file.path(), ACL_ATTRIBUTE, &acl, XattrFlags::empty()) {
+            return eprintln!("SKIPPED: this file system stores no ACL: {error}");
+        }
+        write("--file", file.path(), b"new", Access::Private).unwrap();
+        assert_ne!(fs::metadata(file.path()).unwrap().ino(), file.as_file().metadata().unwrap().ino());
+        let mut copied = vec![0; acl.len()];
+        getxattr(file.path(), ACL_ATTRIBUTE, &mut copied[..]).unwrap();
+        assert_eq!(copied, acl);
     }
 }

@@ -24,6 +24,8 @@ pub(super) struct ClientDir {
     /// Whether the directory was set up for this principal before.
     has_token: bool,
     principal: String,
+    /// The contents of the checksum file, or nothing.
+    recorded: String,
     files: Vec<StagedFile>,
 }
 
@@ -37,7 +39,7 @@ impl ClientDir {
         let path = std::path::absolute(path).map_err(|error| user_file::failure(FLAG, path, &error))?;
         let token_path = path.join(TOKEN_FILE);
         let stored = settings::read_text(&token_path).and_then(|text| AccessToken::parse(&text));
-        let recorded = read_checksums(&path);
+        let recorded = fs::read_to_string(path.join(CHECKSUM_FILE)).unwrap_or_default();
         let is_predecessor = |stored| is_rotation && recorded.starts_with(&token_record(principal, &stored));
         let has_token = stored.is_ok_and(|stored| stored == *token || is_predecessor(stored));
         if token_path.exists() && !has_token {
@@ -49,17 +51,17 @@ impl ClientDir {
             let path = display_path(&path);
             print_notice(&format!("leasehold: warning: {path} had no token, so no client may be reading it yet"));
         }
-        Ok(Self { path, has_token, principal: principal.to_owned(), files: Vec::new() })
+        Ok(Self { path, has_token, principal: principal.to_owned(), recorded, files: Vec::new() })
     }
 
     /// Prepares the token and the other files, without changing any.
     pub(super) fn stage(&mut self, token: &AccessToken, others: &[(&str, String)]) -> Result<(), Failure> {
-        let (recorded, mut checksums) = (read_checksums(&self.path), token_record(&self.principal, token));
+        let mut checksums = token_record(&self.principal, token);
         let mut contents = vec![(TOKEN_FILE, token_line(token))];
         for (name, text) in others {
             let path = self.path.join(name);
             let is_replaceable = match fs::read(&path) {
-                Ok(old) => loses_nothing(&old, text) || recorded.contains(&checksum_line(name, &old)),
+                Ok(old) => loses_nothing(&old, text) || self.recorded.contains(&checksum_line(name, &old)),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => true,
                 Err(error) => return Err(user_file::failure(FLAG, &path, &error)),
             };
@@ -104,10 +106,6 @@ impl ClientDir {
 /// The same CA has another signature each time that it is printed.
 fn loses_nothing(old: &[u8], new: &str) -> bool {
     old.is_empty() || old == new.as_bytes() || tls::has_all_authorities_of(new.as_bytes(), old)
-}
-
-fn read_checksums(dir: &Path) -> String {
-    fs::read_to_string(dir.join(CHECKSUM_FILE)).unwrap_or_default()
 }
 
 fn token_line(token: &AccessToken) -> String {

@@ -89,7 +89,7 @@ impl TokenArgs {
         let shown = sanitize(name);
         if is_rotation {
             print_notice(&format!(
-                "leasehold: the previous token stays valid until you run `leasehold access rotate {shown} --finish`"
+                "leasehold: a previous token stays valid until you run `leasehold access rotate {shown} --finish`"
             ));
         }
         match client_settings {

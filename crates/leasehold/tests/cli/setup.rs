@@ -1,7 +1,7 @@
 //! Tests for the commands that set up a production cluster.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt as _, chown, symlink};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown, symlink};
 use std::process::Command;
 
 use leasehold_platform::token::AccessToken;
@@ -74,7 +74,12 @@ fn client_dir_replaces_only_files_that_are_as_it_wrote_them() {
     assert_fails(run_with_dir("access rotate app"), 64, "already exists");
     fs::remove_file(dir.join("env")).unwrap();
     fs::remove_file(dir.join(".leasehold-checksums")).unwrap();
+    if geteuid().is_root() {
+        chown(dir.join("token"), Some(NOBODY), None).unwrap();
+    }
     let renewed = run_with_dir("access rotate other --from-file app/token").expect_success();
+    let owner = |name| fs::metadata(dir.join(name)).unwrap().uid();
+    assert_eq!(owner("env"), if geteuid().is_root() { NOBODY } else { owner("token") });
     assert!(!renewed.stderr.contains("kept") && read("env").contains("127.0.0.1") && read("token") == token);
 }
 
@@ -95,6 +100,12 @@ fn backup_is_private_and_reaches_every_target_of_a_redirection() {
     }
     assert_eq!(fs::read_to_string(dir.path().join("twin")).unwrap(), "yesterday");
     backup("/dev/null").expect_success();
+    let append = ["-c", "leasehold cluster backup --file /dev/stdout >>twin"];
+    let mut shell = Command::new("sh");
+    shell.args(append).current_dir(&dir).env("PATH", path_with_binary());
+    run(shell.envs(cluster.command([]).get_envs().filter_map(|(name, value)| Some((name, value?))))).expect_success();
+    let appended = fs::read_to_string(dir.path().join("twin")).unwrap();
+    leasehold_consensus::Backup::parse(appended.strip_prefix("yesterday").expect(&appended)).unwrap();
     let bundle = ["debug", "bundle", "--log", "twin", "--out", "./twin"];
     assert_fails(run(cluster.command(bundle).current_dir(&dir)), 64, "this command reads");
     assert_fails(backup("missing/file"), 64, "missing/file");
