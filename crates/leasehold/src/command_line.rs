@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
 use clap::builder::Resettable;
+use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Id};
 use leasehold_cli::args::parse_duration;
@@ -173,13 +174,34 @@ fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
     kept
 }
 
+/// Suggests the commands that have an unknown subcommand's name elsewhere. clap would suggest one with a similar
+/// spelling, such as `cluster remove` for `cluster restore`.
+fn suggest_full_command(mut error: clap::Error, root: &Command) -> clap::Error {
+    let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else { return error };
+    let mut commands = Vec::new();
+    for group in root.get_subcommands().filter(|group| !group.is_hide_set()) {
+        if group.get_name() == name {
+            commands.push(format!("leasehold {name}"));
+        } else if group.find_subcommand(name).is_some_and(|command| !command.is_hide_set()) {
+            commands.push(format!("leasehold {} {name}", group.get_name()));
+        }
+    }
+    if name == "restore" {
+        commands.push("leasehold serve --restore".to_owned());
+    }
+    if !commands.is_empty() {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(commands));
+    }
+    error
+}
+
 fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, CommandLineError> {
     let line = without_empty_namespace(line);
     let mut variables = Vec::new();
     let mut command = apply_env_defaults(command_with_sections(), lookup, &mut variables);
     let mut matches = match command.try_get_matches_from_mut(&line) {
         Ok(matches) => matches,
-        Err(error) if error.use_stderr() => return Err(CommandLineError::Clap(error)),
+        Err(error) if error.use_stderr() => return Err(CommandLineError::Clap(suggest_full_command(error, &command))),
         // Parse again without the defaults taken from the environment, so that the help does not show the variables'
         // values as defaults.
         Err(help) => {

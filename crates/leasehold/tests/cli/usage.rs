@@ -27,6 +27,19 @@ fn help_and_version_print_to_stdout() {
 }
 
 #[test]
+fn misplaced_subcommand_gets_its_full_command() {
+    for (line, tip) in [
+        ("backup", "'leasehold cluster backup'"),
+        ("cluster restore", "'leasehold serve --restore'"),
+        ("cluster top", "'leasehold top'"),
+        ("aquire", "'acquire'"),
+    ] {
+        let run = run(leasehold().args(line.split(' ')));
+        assert!(run.code == 64 && run.stderr.contains(tip) && !run.stderr.contains("remove"), "{run:?}");
+    }
+}
+
+#[test]
 fn usage_errors_exit_64_with_empty_stdout() {
     let mistakes: [&[&str]; 6] = [
         &[],
