@@ -70,6 +70,30 @@ pub(super) enum DrainAction {
     Disconnect,
 }
 
+/// The libraries that a drain treats differently.
+#[derive(PartialEq, Eq)]
+enum Library {
+    RedisPy,
+    Lettuce,
+    GoRedisOrIoredis,
+    /// Possibly Redisson, which is recognized by its scripts.
+    Unnamed,
+    Other,
+}
+
+impl Library {
+    /// `name` is the one from `CLIENT SETINFO`, which may have a suffix.
+    fn from_name(name: &[u8]) -> Self {
+        match name {
+            [] => Self::Unnamed,
+            _ if name.starts_with(b"redis-py") => Self::RedisPy,
+            _ if name.starts_with(b"Lettuce") => Self::Lettuce,
+            _ if name.starts_with(b"go-redis") || name.starts_with(b"ioredis") => Self::GoRedisOrIoredis,
+            _ => Self::Other,
+        }
+    }
+}
+
 impl Drain {
     pub(super) fn is_active(&self) -> bool {
         self.is_active.load(Ordering::Relaxed)
@@ -77,7 +101,7 @@ impl Drain {
 
     /// Returns a guard that delays the withdrawal from Sentinel. redis-py needs none, and may be blocked in `BLPOP`.
     pub(super) fn track_commands(&self, library: &[u8]) -> Option<Arc<()>> {
-        (!is_redis_py(library)).then(|| Arc::clone(&self.busy_connections))
+        (Library::from_name(library) != Library::RedisPy).then(|| Arc::clone(&self.busy_connections))
     }
 
     /// Makes Sentinel name other masters. Returns immediately if there are no clients, or no nodes for them.
@@ -124,15 +148,15 @@ impl Drain {
 
 impl ConnectionDrain {
     /// Records a request before it is handled. Returns what to do with it, or `None` if the node is not draining.
-    /// `library` is the name from `CLIENT SETINFO`. Redisson sends none, and is recognized by its scripts.
     pub(super) fn record_request(&mut self, drain: &Drain, library: &[u8], request: &Request) -> Option<DrainAction> {
-        let is_redisson = || library.is_empty() && is_redisson_script(request);
+        let library = Library::from_name(library);
+        let is_redisson = || library == Library::Unnamed && is_redisson_script(request);
         if self.redirected.is_none() && is_redisson() {
             self.is_redisson = true;
             self.redirected = Some(drain.redirected.child_token());
         }
         drain.is_active().then(|| {
-            if library.starts_with(b"go-redis") || library.starts_with(b"ioredis") {
+            if library == Library::GoRedisOrIoredis {
                 DrainAction::Disconnect
             } else if is_redisson() {
                 DrainAction::TryAgain
@@ -145,11 +169,12 @@ impl ConnectionDrain {
     /// Records that a lock command was handled.
     pub(super) fn record_lock_use(&mut self, drain: &Drain, library: &[u8]) {
         if self.guard.is_none() {
-            let is_lettuce = library.starts_with(b"Lettuce");
+            let library = Library::from_name(library);
+            let is_lettuce = library == Library::Lettuce;
             self.guard =
                 Some(if is_lettuce { &drain.lettuce_connections } else { &drain.lock_connections }.subscribe());
             // redis-py moves only when it finds a pooled connection closed, and raises an error if one closes in use.
-            if is_redis_py(library) {
+            if library == Library::RedisPy {
                 self.redirected = Some(drain.redirected.child_token());
             }
         }
@@ -162,10 +187,6 @@ impl ConnectionDrain {
         drain.has_closed_redisson.fetch_or(self.is_redisson, Ordering::Relaxed);
         sleep(IDLE_DURATION).await;
     }
-}
-
-fn is_redis_py(library: &[u8]) -> bool {
-    library.starts_with(b"redis-py")
 }
 
 fn is_redisson_script(request: &Request) -> bool {
