@@ -303,6 +303,24 @@ async fn removal_that_would_lose_quorum_is_rejected() {
 }
 
 #[tokio::test]
+async fn leader_without_quorum_appends_no_removal() {
+    let mut cluster = Cluster::start(4, Tuning::default()).await;
+    cluster.acquire(1, "founded").await;
+    cluster.wait_for_tolerance(1, 1).await;
+    let leader = cluster.wait_for_leader().await;
+    // The two running nodes would be a majority after the removal.
+    let stopped = [leader % 4 + 1, (leader + 1) % 4 + 1];
+    for id in stopped {
+        cluster.stop(id).await;
+    }
+    cluster.wait_for_unready_reason(leader, "").await;
+    remove_node(&cluster, leader, stopped[0]).await.unwrap_err();
+    cluster.restart(stopped[1]).await;
+    cluster.acquire(leader, "with a quorum again").await;
+    assert_eq!(member_ids(&cluster, leader).await.len(), 4, "the failed removal took effect later");
+}
+
+#[tokio::test]
 async fn lost_node_is_replaced_by_following_the_new_nodes_advice() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(1, "before").await;
