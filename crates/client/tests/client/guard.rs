@@ -174,18 +174,18 @@ async fn try_lock_waits_for_release_of_own_dropped_guard() {
 #[tokio::test]
 async fn shutdown_closes_leases_of_own_lease_locks() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
-    let shutdown = tokio::spawn(async move {
-        let guard = client.lock("a").own_lease().ttl(Duration::from_secs(3_600)).acquire().await.unwrap();
-        client.shutdown(Duration::from_secs(20)).await && !guard.is_held()
-    });
-    cluster.next_acquire().await.1.reply_granted(7, 3_600_000, false).await;
+    let acquire = client.lock("a").own_lease().ttl(Duration::from_secs(3_600)).acquire();
+    let grant = async { cluster.next_acquire().await.1.reply_granted(7, 3_600_000, false).await };
+    let guard = tokio::join!(acquire, grant).0.unwrap();
     cluster.disable_auto_replies();
     let match_close = |operation: &Operation| match operation {
         Operation::CloseLease(close) => Some(close.lease.clone()),
         _ => None,
     };
-    let (closed, call) = cluster.next_matching_call(match_close).await;
-    assert_eq!(closed, "7");
-    call.reply(Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 1 })).await;
-    assert!(shutdown.await.unwrap(), "all requests completed");
+    let confirm_close = async {
+        let (closed, call) = cluster.next_matching_call(match_close).await;
+        assert_eq!((&*closed, guard.is_held()), ("7", false), "the guard is invalidated first");
+        call.reply(Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 1 })).await;
+    };
+    assert!(tokio::join!(client.shutdown(Duration::from_secs(20)), confirm_close).0, "all requests completed");
 }

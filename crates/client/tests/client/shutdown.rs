@@ -60,8 +60,10 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
 #[tokio::test(start_paused = true)]
 async fn shutdown_releases_lock_only_after_its_guard_is_dropped() {
     let ms = Duration::from_millis;
-    // The TTL is shorter than the grace period, so the lock must also be renewed. It expires after that period.
-    for (timeout, work, held_for) in [(20_000, 1_000, 1_000), (20_000, 60_000, 3_400), (4_000, 60_000, 2_400)] {
+    // The TTL is shorter than the grace period, so the lock must also be renewed. It expires a TTL after the last
+    // renewal, which is up to a third of the TTL before the end of that period.
+    let cases = [(20_000, 1_000, 1_000, 0), (20_000, 60_000, 3_400, 200), (4_000, 60_000, 2_400, 200)];
+    for (timeout, work, held_for, tolerance) in cases {
         let fake = Fake::new();
         let (client, other) = (fake.client("a"), fake.client("b"));
         let guard = client.lock("x").own_lease().ttl(ms(600)).acquire().await.unwrap();
@@ -70,7 +72,7 @@ async fn shutdown_releases_lock_only_after_its_guard_is_dropped() {
             tokio::time::sleep(ms(work)).await;
         });
         let closing = tokio::spawn(async move { client.shutdown(ms(timeout)).await });
-        for (pause, is_held) in [(held_for - 50, true), (300, false)] {
+        for (pause, is_held) in [(held_for - 50, true), (100 + tolerance, false)] {
             tokio::time::sleep(ms(pause)).await;
             assert_eq!(other.get("x").await.unwrap().is_held(), is_held, "{timeout} {work}");
         }
