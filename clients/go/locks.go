@@ -163,7 +163,8 @@ func waitForReleases(ctx context.Context, spec *acquireSpec, pending []*hold.Hol
 	}
 	deadline := time.Now().Add(timeout)
 	for _, h := range pending {
-		if h.WaitUntilDone(ctx, time.Until(deadline)) {
+		// The deadline may have passed during a pause of this process, with the response waiting to be read.
+		if h.WaitUntilDone(ctx, max(time.Until(deadline), selection.TryLock)) {
 			continue
 		}
 		names := strings.Join(spec.names(), ", ")

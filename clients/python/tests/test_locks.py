@@ -10,6 +10,8 @@ from unittest import mock
 
 import dev_node
 from leasehold_client import AsyncLocks, LeaseholdError, LockLost, Locks, NotAcquired, Refused, Unavailable, permits
+from leasehold_client._hold.engine import engine
+from leasehold_client._hold.hold import Hold
 from leasehold_client.testing import AsyncFakeLocks, FakeLocks
 from support import TIMEOUT_S, delayed_releases, wait_for_renewal, wait_until
 
@@ -92,6 +94,22 @@ class BlockingLockTest(unittest.TestCase):
         with delayed_releases(), self.locks.lock("orders") as lock:
             lock.release_in_background()
             self.assertRaisesRegex(Unavailable, "still unconfirmed", self.locks.lock("invoices", timeout=0).acquire)
+
+    def test_pause_before_the_first_step_does_not_end_the_wait_for_a_release(self):
+        start, real_now, waits = Hold._start, engine().now, []
+
+        def start_after_pause(hold):
+            with mock.patch.object(engine(), "now", lambda: real_now() + 20_000):
+                start(hold)
+            waits.append(hold)
+
+        with ThreadPoolExecutor() as pool:
+            with delayed_releases(), self.locks.lock("orders") as lock:
+                lock.release_in_background()
+                with mock.patch.object(Hold, "_start", start_after_pause):
+                    is_acquired = pool.submit(self.locks.lock("orders", timeout=0).acquire)
+                    wait_until(lambda: waits)
+            self.assertTrue(is_acquired.result(TIMEOUT_S))
 
     def test_huge_timeouts_are_accepted(self):
         for timeout in float("inf"), 10**400:

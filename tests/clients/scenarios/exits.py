@@ -42,7 +42,7 @@ async def running_work(trial: Trial, way: str) -> None:
 
 
 async def stopping_work(trial: Trial, way: str) -> None:
-    """The work is told to stop, and its lock is released once it has."""
+    """The work is signaled to stop, and its lock is released once it has."""
     cluster, _, driver = await one_node(trial)
     work = await driver.start(trial.unique("stopping"), verb="lead").held()
     await leave(driver, way)

@@ -80,7 +80,7 @@ type stateMachine struct {
 	waitDeadline     time.Duration
 	unreachableAt    time.Duration
 	pauseCount       int // since the last response
-	// The wait ended during a pause, and no request has been answered since. The locks may have been granted meanwhile.
+	// The wait ended during a pause, with no response since. The locks may have been granted meanwhile.
 	isStateStale bool
 
 	requestCount, holdAttempts int

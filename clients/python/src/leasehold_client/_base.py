@@ -218,7 +218,7 @@ class BaseLock:
                 self._hold.release()
 
     def _raise_if_cut_short(self, error: Optional[BaseException]) -> None:
-        """Raises in a forked child, and on a daemon thread that the exit has told to stop. Their `with` blocks must not look complete."""
+        """Raises in a forked child, and on a daemon thread that the exit is stopping. Their `with` blocks must not look complete."""
         if error is None and self._hold and self._hold.is_stopped and threading.current_thread().daemon:
             raise SystemExit
         if self._hold and self._hold.is_inherited:

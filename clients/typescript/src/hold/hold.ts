@@ -97,7 +97,7 @@ export class Hold {
   #wasSilent = false;
   /** The pauses since the last response. */
   #pauseCount = 0;
-  /** Whether the wait ended during a pause, and no request has been answered since. The locks may have been granted meanwhile. */
+  /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
   #isStateStale = false;
   addressCount = 1;
   /** Until the hold is queued, its requests are postponed to this time. */

@@ -236,8 +236,6 @@ class Hold:
         now = self._engine.now()
         if now > self._timer_at + PAUSE_MS:
             self._cancel_timer()
-            if self._resumed_at == self.created_at:
-                self._resumed_at = now
             self._machine.on_pause(now)
         if self._is_expired:
             self._machine.expire(now)
@@ -282,7 +280,7 @@ class Hold:
         release = cluster.releases.find_blocking(self._lock_keys()) if cluster.releases.pending and not self._is_starting else None
         if release:
             limit = min(max(self._wait_deadline, self._resumed_at + TRY_LOCK_MS), self._resumed_at + UNREACHABLE_MS)
-            # No timer reveals a pause before the first step.
+            # Compare with the limit instead of the timer, which is not set before the first step.
             if now > limit + PAUSE_MS and self._missed_limit_count < PAUSES_MAX:
                 self._missed_limit_count += 1
                 self._resumed_at, limit = now, now + TRY_LOCK_MS

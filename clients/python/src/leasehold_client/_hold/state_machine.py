@@ -81,7 +81,7 @@ class StateMachine:
         self._failing_since = math.inf
         self._pause_count = 0
         self._is_state_stale = False
-        """Whether the wait ended during a pause, and no request has been answered since. The locks may have been granted meanwhile."""
+        """Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile."""
 
     def next_request(self, now: float) -> Optional[Request]:
         """Returns the request to send now, if any. Call it until it returns None."""

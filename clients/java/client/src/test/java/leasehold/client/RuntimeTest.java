@@ -1,13 +1,16 @@
 package leasehold.client;
 
 import static java.util.concurrent.TimeUnit.HOURS;
+import static java.util.concurrent.TimeUnit.SECONDS;
 import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.List;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.atomic.AtomicLong;
@@ -33,6 +36,7 @@ class RuntimeTest {
     private final AtomicInteger threadsLeft = new AtomicInteger(Integer.MAX_VALUE);
     private final List<Thread> threads = new CopyOnWriteArrayList<>();
     private final Clock clock = new Clock(System::nanoTime, () -> System.nanoTime() + suspendedNanos.get());
+    private final EventLoop loop = new EventLoop(clock, this::newThread, HOURS.toNanos(1));
     private final Locks locks = new Locks(
             new Settings(
                     NodeAddress.parseList(NODE.address(), null),
@@ -41,7 +45,7 @@ class RuntimeTest {
                     "alice",
                     Duration.ofMinutes(1),
                     Duration.ZERO),
-            new EventLoop(clock, this::newThread, HOURS.toNanos(1)),
+            loop,
             null,
             null);
 
@@ -66,6 +70,21 @@ class RuntimeTest {
         suspendedNanos.addAndGet(HOURS.toNanos(1));
         assertEquals(Loss.Reason.EXPIRED, lock.loss().get().reason());
         assertThrows(LockLostException.class, lock::close);
+    }
+
+    @Test
+    void pauseBeforeFirstStepDoesNotEndWaitForBackgroundRelease() throws Exception {
+        var previous = locks.acquire("a");
+        var next = new CompletableFuture<CompletableFuture<HeldLock>>();
+        // The loop is busy with this task, so it runs the first step of the acquire only after the pause.
+        loop.run(() -> {
+            previous.releaseInBackground();
+            next.complete(locks.exclusive("a").acquireAsync());
+            suspendedNanos.addAndGet(SECONDS.toNanos(20));
+        });
+        try (var lock = next.get().get()) {
+            assertTrue(lock.token() > previous.token());
+        }
     }
 
     @Test

@@ -3,14 +3,17 @@ package leasehold.client;
 import static leasehold.client.Conditions.holderToken;
 import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import application.Work;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.UUID;
+import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -29,7 +32,8 @@ class ShutdownTest {
     /** The child process. Its grace period exceeds the test timeout, so a test fails if shutdown waits it out. */
     static final class Program {
         public static void main(String[] arguments) throws Exception {
-            var locks = Locks.builder().shutdownGrace(Duration.ofMinutes(10)).build();
+            var grace = arguments[0].startsWith("endless") ? Duration.ofMillis(100) : Duration.ofMinutes(10);
+            var locks = Locks.builder().shutdownGrace(grace).build();
             var lock = locks.acquire("orders");
             System.out.println("held");
             switch (arguments[0]) {
@@ -57,6 +61,27 @@ class ShutdownTest {
                             () -> System.out.println(locks.tryAcquire("orders")), "SpringContextShutdownHook");
                     Runtime.getRuntime().addShutdownHook(hook);
                     locks.acquire("invoices");
+                }
+                case "interruptible" -> {
+                    try (var held = lock.interruptOnLoss()) {
+                        System.out.println("works");
+                        Thread.sleep(Duration.ofMinutes(10).toMillis());
+                    }
+                }
+                case "endless-callback" -> {
+                    lock.close();
+                    var isWorking = new CountDownLatch(1);
+                    locks.exclusive("stock").acquireAsync().thenAccept(held -> Work.runForever(isWorking));
+                    System.out.println("queued");
+                    isWorking.await();
+                }
+                case "endless-thread" -> {
+                    Runtime.getRuntime().addShutdownHook(new Thread(locks::close));
+                    var isWorking = new CountDownLatch(1);
+                    var worker = new Thread(() -> Work.runForever(isWorking));
+                    worker.setDaemon(true);
+                    worker.start();
+                    isWorking.await();
                 }
                 default -> {
                     System.in.read(); // Block until the test closes stdin.
@@ -118,6 +143,31 @@ class ShutdownTest {
         assertEquals(0, holderToken(observer, "orders"));
         var last = output.readLine(); // Null if the JVM halted before printing.
         assertTrue(last == null || last.startsWith("lost the lock orders: it was released"), last);
+    }
+
+    @Test
+    void shutdownInterruptsHolderThatRequestedIt() throws Exception {
+        assertEquals("works", start("interruptible").readLine());
+        program.toHandle().destroy();
+        program.waitFor();
+        assertEquals(0, holderToken(observer, "orders"));
+    }
+
+    @Test
+    void lockOfRunningCallbackIsLeftToExpire() throws Exception {
+        try (var held = observer.acquire("stock")) {
+            assertEquals("queued", start("endless-callback").readLine());
+            waitUntil(() -> observer.get("stock").waiters() == 1);
+        }
+        assertEquals(0, program.waitFor());
+        assertNotEquals(0, holderToken(observer, "stock"));
+    }
+
+    @Test
+    void closeInShutdownHookKeepsLockThatAnotherThreadMayUse() throws Exception {
+        start("endless-thread");
+        assertEquals(0, program.waitFor());
+        assertNotEquals(0, holderToken(observer, "orders"));
     }
 
     @Test

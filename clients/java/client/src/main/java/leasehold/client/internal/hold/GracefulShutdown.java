@@ -3,6 +3,7 @@ package leasehold.client.internal.hold;
 import java.util.Arrays;
 import java.util.Set;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 import java.util.regex.Pattern;
 import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.common.Clock;
@@ -10,7 +11,7 @@ import leasehold.client.internal.common.Clock;
 /**
  * Releases the locks when the JVM shuts down or the client is closed.
  *
- * <p>Application threads keep running during shutdown. Their work is therefore told to stop, and a lock is released
+ * <p>Application threads keep running during shutdown. Their work is therefore stopped first, and a lock is released
  * only once that work has ended. Any other lock expires after the JVM has halted.
  */
 public final class GracefulShutdown implements Runnable {
@@ -41,7 +42,7 @@ public final class GracefulShutdown implements Runnable {
         }
         engine.rejectRequests();
         engine.holds().forEach(HoldHandle::stopWork);
-        engine.releaseAllExcept(GracefulShutdown::mayBeInUseAtExit);
+        engine.releaseAllExcept(mayBeInUseAtExit());
         for (var hold : engine.holds()) {
             if (hold.isInUse()) {
                 BackgroundLog.log(
@@ -61,27 +62,32 @@ public final class GracefulShutdown implements Runnable {
         // End the waits first, so that they are not granted the locks that this client releases.
         engine.holds().stream().filter(hold -> !hold.isInUse()).forEach(HoldHandle::abandon);
         boolean isExiting = ShutdownHook.hasShutdownBegun();
-        Predicate<HoldHandle> isRunning = hold ->
-                hold.holderThread() != Thread.currentThread() && (isExiting ? mayBeInUseAtExit(hold) : isInUse(hold));
+        var wasRunning = isInUseElsewhere(isExiting);
         for (var hold : engine.holds()) {
-            if (!isRunning.test(hold)) {
+            if (!wasRunning.test(hold)) {
                 hold.abandon();
             } else if (!hold.outlivesClient()) {
                 hold.stopWork();
             }
         }
         try {
-            awaitHolders(hold -> !hold.outlivesClient() && isRunning.test(hold));
+            awaitHolders(() -> isInUseElsewhere(isExiting).and(hold -> !hold.outlivesClient()));
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         }
         // A plain handle is not tied to a task and may never be closed, so a JVM that keeps running must release it.
-        engine.releaseAllExcept(hold -> (isExiting || hold.outlivesClient() || hold.hasWork()) && isRunning.test(hold));
+        engine.releaseAllExcept(
+                isInUseElsewhere(isExiting).and(hold -> isExiting || hold.outlivesClient() || hold.hasWork()));
     }
 
-    private void awaitHolders(Predicate<HoldHandle> isRunning) throws InterruptedException {
+    private static Predicate<HoldHandle> isInUseElsewhere(boolean isExiting) {
+        Predicate<HoldHandle> isUsed = isExiting ? mayBeInUseAtExit() : GracefulShutdown::isInUse;
+        return isUsed.and(hold -> hold.holderThread() != Thread.currentThread());
+    }
+
+    private void awaitHolders(Supplier<Predicate<HoldHandle>> isRunning) throws InterruptedException {
         long deadline = System.nanoTime() + Clock.clampedNanos(engine.settings.shutdownGrace());
-        while (System.nanoTime() - deadline < 0 && engine.anyHold(isRunning)) {
+        while (System.nanoTime() - deadline < 0 && engine.anyHold(isRunning.get())) {
             Thread.sleep(POLL_INTERVAL_MS);
         }
     }
@@ -96,14 +102,16 @@ public final class GracefulShutdown implements Runnable {
         }
     }
 
-    /** A plain handle is not bound to the thread that acquired it, so any thread of the application may be using it. */
-    private static boolean mayBeInUseAtExit(HoldHandle hold) {
-        if (hold.isScoped() || !hold.isInUse()) {
-            return isInUse(hold);
-        }
-        return hold.holderThread() != null && isInUse(hold)
-                || Thread.getAllStackTraces().entrySet().stream()
-                        .anyMatch(thread -> runsApplication(thread.getKey(), thread.getValue()));
+    /**
+     * Returns a test for one pass over the holds, based on one dump of all stacks. A plain handle is not bound to the
+     * thread that acquired it, so any thread of the application may be using it.
+     */
+    private static Predicate<HoldHandle> mayBeInUseAtExit() {
+        boolean isApplicationRunning = Thread.getAllStackTraces().entrySet().stream()
+                .anyMatch(thread -> runsApplication(thread.getKey(), thread.getValue()));
+        return hold -> hold.isScoped() || !hold.isInUse()
+                ? isInUse(hold)
+                : isApplicationRunning || hold.holderThread() != null && isInUse(hold);
     }
 
     /** The threads of the JVM itself have no Java frames, or belong to the system's thread groups. */

@@ -108,6 +108,10 @@ public final class Hold {
         return new HoldStatus(state, localDeadline, tokens, grant, reason, lastResponse, error);
     }
 
+    long startedAt() {
+        return startedAt;
+    }
+
     boolean wasGranted() {
         return !tokens.isEmpty();
     }

@@ -79,6 +79,7 @@ final class HoldDriver {
         earlierReleases = engine.pendingReleases.blockersOf(handle.names());
         if (earlierReleases != null) {
             earlierReleases.thenRun(this::wake);
+            wakeAt = hold.startedAt(); // The wait for them has already begun, so a late first step counts as a pause.
         }
         step();
     }
