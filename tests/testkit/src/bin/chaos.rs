@@ -20,7 +20,7 @@ use leasehold_testkit::chaos::client_process::{self, ClientArgs};
 use leasehold_testkit::chaos::etcd::EtcdTarget;
 use leasehold_testkit::chaos::fault::{Capability, ChaosFault};
 use leasehold_testkit::chaos::principals::write_secret;
-use leasehold_testkit::chaos::run::{RunOptions, run};
+use leasehold_testkit::chaos::run::{NODES_MAX, RunOptions, run};
 use leasehold_testkit::chaos::target::{LeaseholdTarget, Target, TargetName};
 use leasehold_testkit::chaos::{Capabilities, Coverage, FaultPlan, net, print_progress, recheck_run};
 use leasehold_testkit::clock::{Moment, random_seed};
@@ -80,6 +80,9 @@ struct ChaosArgs {
     /// Binary under test (default: build it)
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(3..=NODES_MAX))]
+    nodes: u64,
     /// Number of client processes
     #[arg(long, default_value_t = 3)]
     clients: u32,
@@ -233,6 +236,7 @@ fn build_run_options(args: &ChaosArgs, seed: u64) -> Result<RunOptions> {
         excessive_drift: args.beyond_drift,
         expect_violation: args.expect_violation,
         environment: args.node_env.iter().map(|assignment| parse_env_var(assignment)).collect::<Result<_>>()?,
+        nodes: args.nodes,
         clients: args.clients,
         workers: args.workers,
         locks: args.locks,
@@ -276,6 +280,9 @@ fn repro_command(args: &ChaosArgs, seed: u64) -> String {
         Some(WorkloadKind::Tokens) => command_line.push_str(" --workload tokens"),
         Some(WorkloadKind::Everything) | None => {}
     }
+    if args.nodes != 3 {
+        command_line.push_str(&format!(" --nodes {}", args.nodes));
+    }
     let size_flags = [("clients", args.clients, 3), ("workers", args.workers, 6), ("locks", args.locks, 8)];
     for (name, value, _) in size_flags.into_iter().filter(|(_, value, default)| value != default) {
         command_line.push_str(&format!(" --{name} {value}"));
@@ -292,6 +299,7 @@ fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
     // Halve the seed so that the following seeds cannot overflow.
     let seed = args.seed.unwrap_or_else(|| random_seed() >> 1);
     let mut child_args = vec!["--short".to_owned(), "--binary".into(), binary.display().to_string()];
+    child_args.extend(["--nodes".to_owned(), args.nodes.to_string()]);
     for (name, value) in [("--clients", args.clients), ("--workers", args.workers), ("--locks", args.locks)] {
         child_args.extend([name.to_owned(), value.to_string()]);
     }

@@ -192,7 +192,7 @@ impl<'a> Driver<'a> {
 
     /// Records a violation for each process that exited without a fault causing it, and restarts the process.
     fn check_unexpected_exits(&mut self) -> Result<()> {
-        for id in 1..=self.testbed.nodes.len() as u64 {
+        for id in self.testbed.node_ids() {
             let is_under_fault = self.active_faults.iter().any(|active| {
                 let is_victim = active.victim == Victim::Node(id) || active.victim == Victim::AllNodes;
                 is_victim && matches!(active.step.fault.scope(), FaultScope::Process | FaultScope::Cluster)

@@ -33,36 +33,38 @@ pub(super) async fn run_rollback_scenario(
     wall_clocks_were_correct: bool,
 ) -> Result<Vec<String>> {
     print_progress("older copies of the data folders are put back");
-    let audit = TokenAudit::default();
+    let (audit, all) = (TokenAudit::default(), testbed.node_ids().collect::<Vec<_>>());
     let mut scenario = DataRollbackScenario { testbed, audit, wall_clocks_were_correct, violations: Vec::new() };
-    scenario.start_nodes(&[1, 2, 3]).await?;
+    scenario.start_nodes(&all).await?;
     scenario.check_convergence().await?;
     // The run may have started at the first format level, so raise the level now.
     scenario.testbed.target.raise_level(&scenario.testbed.node_specs()).await?;
     scenario.check_grants("before the copies").await?;
 
-    scenario.stop_nodes(&[1, 2, 3]).await?;
+    scenario.stop_nodes().await?;
     scenario.back_up_data_dirs()?;
-    scenario.start_nodes(&[1, 2, 3]).await?;
+    scenario.start_nodes(&all).await?;
     scenario.check_grants("after the copies were made").await?;
-    scenario.stop_nodes(&[1, 2, 3]).await?;
-    (1..=3).try_for_each(|id| scenario.roll_back(id))?;
-    scenario.start_nodes(&[1, 2, 3]).await?;
+    scenario.stop_nodes().await?;
+    all.iter().try_for_each(|id| scenario.roll_back(*id))?;
+    scenario.start_nodes(&all).await?;
     scenario.check_grants("with older copies on all nodes").await?;
 
-    // Node 1 misses some entries and node 3 then loses them in a rollback, so that only node 2 has them.
-    scenario.stop_nodes(&[1, 2, 3]).await?;
+    // Two majorities share only the last node. It loses the entries of the first in a rollback, and joins the second.
+    let (last, half) = (all.len() as u64, all.len() / 2);
+    let (absent, keeping) = (&all[..half], &all[half..all.len() - 1]);
+    scenario.stop_nodes().await?;
     scenario.back_up_data_dirs()?;
-    scenario.start_nodes(&[2, 3]).await?;
-    scenario.check_grants("without node 1").await?;
-    scenario.stop_nodes(&[2, 3]).await?;
-    scenario.roll_back(3)?;
-    scenario.start_nodes(&[1, 3]).await?;
-    scenario.check_grants("with an older copy on node 3, and without node 2").await?;
-    scenario.start_nodes(&[2]).await?;
-    scenario.check_grants("with all nodes, of which one has a log that the others have lost").await?;
+    scenario.start_nodes(&[keeping, &[last]].concat()).await?;
+    scenario.check_grants("without a minority").await?;
+    scenario.stop_nodes().await?;
+    scenario.roll_back(last)?;
+    scenario.start_nodes(&[absent, &[last]].concat()).await?;
+    scenario.check_grants("with an older copy on the last node, and without the other minority").await?;
+    scenario.start_nodes(keeping).await?;
+    scenario.check_grants("with all nodes, of which a minority has a log that the others have lost").await?;
     scenario.check_convergence().await?;
-    scenario.stop_nodes(&[1, 2, 3]).await?;
+    scenario.stop_nodes().await?;
     Ok(scenario.violations)
 }
 
@@ -78,17 +80,17 @@ impl DataRollbackScenario<'_> {
         nodes.iter().try_for_each(|id| self.testbed.start_node(*id))
     }
 
-    async fn stop_nodes(&mut self, nodes: &[u64]) -> Result<()> {
+    async fn stop_nodes(&mut self) -> Result<()> {
         let deadline = self.testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
         for id in self.testbed.terminate_nodes(&deadline).await? {
             let timeout = deadline.effective_timeout();
-            self.violations.push(format!("node {id} of {nodes:?} did not end within {timeout:?} of SIGTERM"));
+            self.violations.push(format!("node {id} did not end within {timeout:?} of SIGTERM"));
         }
         Ok(())
     }
 
     fn back_up_data_dirs(&mut self) -> Result<()> {
-        for id in 1..=3 {
+        for id in self.testbed.node_ids() {
             let node = self.testbed.node(id);
             copy_dir(&node.spec.data_dir, &node.aux_dir(BACKUP_SUFFIX))?;
         }
@@ -104,7 +106,7 @@ impl DataRollbackScenario<'_> {
 
     /// Restarts nodes that have exited, as a service manager would.
     fn restart_exited_nodes(&mut self) -> Result<()> {
-        for id in 1..=3 {
+        for id in self.testbed.node_ids() {
             if self.testbed.node(id).try_wait()?.is_some() {
                 self.testbed.start_node(id)?;
             }

@@ -20,12 +20,14 @@ use super::print_progress;
 use super::report::RunReport;
 use super::rollback::run_rollback_scenario;
 use super::target::Target;
-use super::testbed::{NODE_COUNT, Testbed};
+use super::testbed::Testbed;
 use super::verify::{self, ChaosVerdict};
 use crate::checker::Invariant;
 use crate::clock::Moment;
 use crate::disk;
 
+/// The size of the largest cluster that a run can have.
+pub const NODES_MAX: u64 = 7;
 /// A clock drift far beyond the tolerated maximum. Leases expire 20% early.
 const EXCESSIVE_DRIFT_PPM: i64 = 250_000;
 
@@ -49,6 +51,8 @@ pub struct RunOptions {
     pub expect_violation: bool,
     /// Extra environment variables for the nodes.
     pub environment: Vec<(String, String)>,
+    /// Number of nodes, up to [`NODES_MAX`].
+    pub nodes: u64,
     /// Number of client processes.
     pub clients: u32,
     /// Number of workers per client process.
@@ -93,7 +97,7 @@ async fn run_to_completion(
     let setup_started = Moment::now();
     let mut testbed = Testbed::start(target, capabilities, options, &plan).await?;
     if options.excessive_drift {
-        for id in 1..=NODE_COUNT {
+        for id in testbed.node_ids() {
             testbed.set_clock(id, EXCESSIVE_DRIFT_PPM, 0)?;
         }
     }

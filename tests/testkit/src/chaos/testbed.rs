@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +27,6 @@ use super::target::{LogRetention, NodeSpec, StartOptions, Target, agreed_leader_
 use crate::cluster::free_port;
 use crate::disk::Disk;
 
-/// Number of nodes in a cluster.
-pub(crate) const NODE_COUNT: u64 = 3;
 /// Base size of a node's disk. `DISK_BYTES_PER_MINUTE` is added for each minute of the run.
 const DISK_BYTES_BASE: u64 = 192 << 20;
 const DISK_BYTES_PER_MINUTE: u64 = 64 << 20;
@@ -73,7 +72,7 @@ impl Testbed {
         plan: &FaultPlan,
     ) -> Result<Self> {
         let hosts: Vec<Host> =
-            (1..=NODE_COUNT).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
+            (1..=settings.nodes).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
         let mut network = if capabilities.has(Capability::NetworkNamespaces) {
             ChaosNetwork::with_namespaces(&hosts)?
         } else {
@@ -86,11 +85,11 @@ impl Testbed {
         let mut disks = Vec::new();
         if capabilities.has(Capability::PowerCuts) {
             let disk_bytes = DISK_BYTES_BASE + DISK_BYTES_PER_MINUTE * (settings.duration.as_secs() / 60);
-            for id in 1..=NODE_COUNT {
+            for id in 1..=settings.nodes {
                 disks.push(Disk::create(&settings.dir, &format!("n{id}"), disk_bytes)?);
             }
         }
-        let specs = node_specs(&settings.dir, &network, has_dns, &disks)?;
+        let specs = node_specs(settings.nodes, &settings.dir, &network, has_dns, &disks)?;
         let nodes = specs.iter().map(|spec| build_node(spec, settings, plan, &network, &capabilities));
         let nodes = nodes.collect::<Result<_>>()?;
         let (phase_sender, phase_events) = mpsc::channel(PHASE_EVENTS_MAX);
@@ -126,7 +125,7 @@ impl Testbed {
             contention_monitor,
             phase_events,
         };
-        for id in 1..=NODE_COUNT {
+        for id in testbed.node_ids() {
             testbed.start_node(id)?;
         }
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
@@ -144,6 +143,11 @@ impl Testbed {
         let fewest_grants = testbed.wait_for_new_grants(1, &deadline).await;
         ensure!(fewest_grants > 0, "a client process has no first grant within {:?}", deadline.effective_timeout());
         Ok(testbed)
+    }
+
+    #[must_use]
+    pub fn node_ids(&self) -> RangeInclusive<u64> {
+        1..=self.nodes.len() as u64
     }
 
     /// Returns the node with this id.
@@ -260,9 +264,15 @@ fn write_atomically(file: &Path, text: &str) -> Result<()> {
 }
 
 /// Assigns the addresses of all nodes and creates their data directories, on `disks` if there are any.
-pub(crate) fn node_specs(dir: &Path, network: &ChaosNetwork, has_dns: bool, disks: &[Disk]) -> Result<Vec<NodeSpec>> {
+pub(crate) fn node_specs(
+    count: u64,
+    dir: &Path,
+    network: &ChaosNetwork,
+    has_dns: bool,
+    disks: &[Disk],
+) -> Result<Vec<NodeSpec>> {
     let mut specs = Vec::new();
-    for id in 1..=NODE_COUNT {
+    for id in 1..=count {
         let has_namespace = network.namespace(Host::Node(id)).is_some();
         let address = if has_namespace { Host::Node(id).address() } else { "127.0.0.1".to_owned() };
         let port = |default_port| if has_namespace { Ok(default_port) } else { free_port() };

@@ -17,9 +17,9 @@ use super::mutual_exclusion::ExclusionVerdict;
 use super::node::clear_dir;
 use super::panics::find_unhandled_panics;
 use super::phase::{Phase, PhaseTimeline};
-use super::run::RunOptions;
+use super::run::{NODES_MAX, RunOptions};
 use super::target::NodeSpec;
-use super::testbed::{NODE_COUNT, Testbed};
+use super::testbed::Testbed;
 use super::{resource, to_millis};
 use crate::checker::{
     CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_fencing, check_progress,
@@ -144,7 +144,7 @@ async fn write_archive(testbed: &mut Testbed, dir: &Path) -> Result<NodeSpec> {
 /// timing and progress are not checked.
 pub fn recheck_run(dir: &Path) -> Result<Report> {
     let mut node_logs: Vec<NodeLog> = Vec::new();
-    for id in ARCHIVE_ID..=NODE_COUNT {
+    for id in ARCHIVE_ID..=NODES_MAX {
         let Ok(dump) = fs::File::open(dir.join(format!("node-{id}.dump"))) else { continue };
         node_logs.push(NodeLog::read_deduplicated(id, BufReader::new(dump), &node_logs)?);
     }

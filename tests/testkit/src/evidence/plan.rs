@@ -148,8 +148,8 @@ fn chaos_tier() -> LongTier {
         |run: String| vec![build_step("--bin leasehold --bin chaos"), SliceStep::Program("chaos", split_args(&run))];
     let short = (0..CHAOS_SLICE_COUNT).map(|number| {
         let seed = 1 + number * CHAOS_RUNS_PER_SLICE;
-        let run =
-            format!("--short --runs {CHAOS_RUNS_PER_SLICE} --at-once 4 --seed {seed} --out target/chaos/seed-{seed}");
+        let size = if number % 3 == 2 { "--nodes 5 --at-once 2" } else { "--at-once 4" };
+        let run = format!("--short --runs {CHAOS_RUNS_PER_SLICE} {size} --seed {seed} --out target/chaos/seed-{seed}");
         new_slice("chaos", &format!("seed-{seed}"), steps(run))
     });
     let tokens = steps("--short --workload tokens --seed 1 --out target/chaos/tokens".to_owned());

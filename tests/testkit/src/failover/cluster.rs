@@ -12,7 +12,7 @@ use crate::chaos::locker::Locker;
 use crate::chaos::net::ChaosNetwork;
 use crate::chaos::node::{LaunchWrapper, NodeProcess, clear_dir};
 use crate::chaos::target::{ElectionTiming, NodeSpec, StartOptions, Target, agreed_leader_and_term};
-use crate::chaos::testbed::{NODE_COUNT, node_specs};
+use crate::chaos::testbed::node_specs;
 use crate::clock::Moment;
 use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 
@@ -22,6 +22,8 @@ const HEAL_TIMEOUT: Duration = Duration::from_secs(100);
 const LAG_ENTRIES_MAX: u64 = 300;
 /// Interval between checks for a process's exit.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+const NODE_COUNT: u64 = 3;
 
 /// A running cluster. Dropping it kills the nodes.
 #[derive(Debug)]
@@ -37,7 +39,7 @@ impl TargetCluster {
     /// Starts the nodes with `election_timing`, or with the target's default timing, and waits until all have joined.
     pub async fn start(target: Arc<dyn Target>, election_timing: Option<ElectionTiming>) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("leasehold-failover-").tempdir()?;
-        let specs = node_specs(dir.path(), &ChaosNetwork::loopback(), false, &[])?;
+        let specs = node_specs(NODE_COUNT, dir.path(), &ChaosNetwork::loopback(), false, &[])?;
         let options = StartOptions { timing: election_timing, ..StartOptions::default() };
         let node = |spec: &NodeSpec| NodeProcess::new(spec.clone(), options.clone(), LaunchWrapper::default());
         let nodes = specs.iter().map(node).collect();

@@ -32,7 +32,7 @@ pub(super) fn restore_power(testbed: &mut Testbed, victim: Victim) -> Result<()>
 fn victim_node_ids(testbed: &Testbed, victim: Victim) -> Vec<u64> {
     match victim {
         Victim::Node(id) => vec![id],
-        Victim::AllNodes => (1..=testbed.nodes.len() as u64).collect(),
+        Victim::AllNodes => testbed.node_ids().collect(),
         Victim::Client(_) => Vec::new(),
     }
 }

@@ -19,7 +19,7 @@ use super::cpu_contention::AdaptiveDeadline;
 use super::fault::{ChaosFault, FaultScope, VictimRole};
 use super::net::Host;
 use super::plan::FaultStep;
-use super::testbed::{NODE_COUNT, Testbed};
+use super::testbed::Testbed;
 use crate::clock::Moment;
 use restarts::RollingRestart;
 use wipe::WipedNode;
@@ -221,7 +221,7 @@ impl OngoingFault {
             (_, Victim::Node(id)) => process::ensure_node_running(testbed, id, &mut self.notes),
             (_, Victim::Client(number)) => process::ensure_client_running(testbed, number),
             (_, Victim::AllNodes) => {
-                (1..=NODE_COUNT).try_for_each(|id| process::ensure_node_running(testbed, id, &mut self.notes))
+                testbed.node_ids().try_for_each(|id| process::ensure_node_running(testbed, id, &mut self.notes))
             }
         }
     }
