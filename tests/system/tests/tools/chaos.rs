@@ -324,4 +324,7 @@ fn manual_quotes_the_bank_example() {
     for (quoted, worker) in quoted.into_iter().zip(["worker.py", "worker_fenced.py"]) {
         assert!(read(&format!("examples/bank/{worker}")).contains(quoted), "{worker} differs from docs/chaos.md");
     }
+    let readme = read("README.md");
+    let fence = readme.lines().find(|line| line.contains("leasehold_fence")).unwrap();
+    assert!(read("examples/bank/worker_fenced.py").contains(fence), "worker_fenced.py differs from README.md");
 }
