@@ -222,7 +222,6 @@ mod tests {
     }
 
     #[test]
-    #[expect(clippy::print_stderr, reason = "reports a skipped test")]
     fn replaced_file_keeps_its_acl() {
         // The kernel's format: a version, then a tag, permissions and an id for the owner, one user, the group, the mask
         // and others.

@@ -176,13 +176,15 @@ fn without_empty_namespace(line: Vec<OsString>) -> Vec<OsString> {
 
 /// Suggests the commands that have an unknown subcommand's name elsewhere. clap would suggest one with a similar
 /// spelling, such as `cluster remove` for `cluster restore`.
-fn suggest_full_command(mut error: clap::Error, root: &Command) -> clap::Error {
+fn suggest_full_command(mut error: clap::Error, root: &Command, line: &[OsString]) -> clap::Error {
     let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand) else { return error };
+    // Within a group, another group's command is unlikely to be meant: `access remove` is not `cluster remove`.
+    let is_top_level = line.get(1).is_some_and(|word| word == name.as_str());
     let mut commands = Vec::new();
     for group in root.get_subcommands().filter(|group| !group.is_hide_set()) {
         if group.get_name() == name {
             commands.push(format!("leasehold {name}"));
-        } else if group.find_subcommand(name).is_some_and(|command| !command.is_hide_set()) {
+        } else if is_top_level && group.find_subcommand(name).is_some_and(|command| !command.is_hide_set()) {
             commands.push(format!("leasehold {} {name}", group.get_name()));
         }
     }
@@ -201,7 +203,9 @@ fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, Co
     let mut command = apply_env_defaults(command_with_sections(), lookup, &mut variables);
     let mut matches = match command.try_get_matches_from_mut(&line) {
         Ok(matches) => matches,
-        Err(error) if error.use_stderr() => return Err(CommandLineError::Clap(suggest_full_command(error, &command))),
+        Err(error) if error.use_stderr() => {
+            return Err(CommandLineError::Clap(suggest_full_command(error, &command, &line)));
+        }
         // Parse again without the defaults taken from the environment, so that the help does not show the variables'
         // values as defaults.
         Err(help) => {

@@ -32,10 +32,11 @@ fn misplaced_subcommand_gets_its_full_command() {
         ("backup", "'leasehold cluster backup'"),
         ("cluster restore", "'leasehold serve --restore'"),
         ("cluster top", "'leasehold top'"),
+        ("access remove", "'revoke'"),
         ("aquire", "'acquire'"),
     ] {
         let run = run(leasehold().args(line.split(' ')));
-        assert!(run.code == 64 && run.stderr.contains(tip) && !run.stderr.contains("remove"), "{run:?}");
+        assert!(run.code == 64 && run.stderr.contains(tip) && !run.stderr.contains("cluster remove"), "{run:?}");
     }
 }
 
