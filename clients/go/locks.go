@@ -163,8 +163,10 @@ func waitForReleases(ctx context.Context, spec *acquireSpec, pending []*hold.Hol
 	}
 	deadline := time.Now().Add(timeout)
 	for _, h := range pending {
-		// The deadline may have passed during a pause of this process, with the response waiting to be read.
-		if h.WaitUntilDone(ctx, max(time.Until(deadline), selection.TryLock)) {
+		if time.Since(deadline) > selection.Pause { // this process was paused, and the response may be waiting to be read
+			deadline = time.Now().Add(selection.TryLock)
+		}
+		if h.WaitUntilDone(ctx, time.Until(deadline)) {
 			continue
 		}
 		names := strings.Join(spec.names(), ", ")
