@@ -80,8 +80,8 @@ struct ChaosArgs {
     /// Binary under test (default: build it)
     #[arg(long, value_name = "FILE")]
     binary: Option<PathBuf>,
-    /// Number of nodes
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(3..=NODES_MAX))]
+    /// Number of nodes: 3, 5 or 7
+    #[arg(long, default_value_t = 3)]
     nodes: u64,
     /// Number of client processes
     #[arg(long, default_value_t = 3)]
@@ -134,6 +134,7 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(args: ChaosArgs) -> Result<bool> {
+    ensure!((3..=NODES_MAX).step_by(2).any(|count| count == args.nodes), "--nodes: expected 3, 5 or 7");
     match args.mode {
         Some(ChaosCommand::Judge { folder }) => {
             let report = recheck_run(&folder)?;

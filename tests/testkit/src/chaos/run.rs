@@ -51,7 +51,7 @@ pub struct RunOptions {
     pub expect_violation: bool,
     /// Extra environment variables for the nodes.
     pub environment: Vec<(String, String)>,
-    /// Number of nodes, up to [`NODES_MAX`].
+    /// Number of nodes, up to [`NODES_MAX`]. It must be odd, so that two majorities can share a single node.
     pub nodes: u64,
     /// Number of client processes.
     pub clients: u32,
