@@ -6,7 +6,7 @@ import math
 from statistics import median
 
 from .measure import Result
-from .rows import BASELINES, LANGUAGES, SYSTEMS, Row
+from .rows import LANGUAGES, OTHER_BUILDS, SYSTEMS, Row
 
 # The chart has no background. These colors have a contrast of at least 3:1 to both white and near-black.
 TEXT_COLOR, LEASEHOLD_COLOR, OTHER_COLOR = "#737b85", "#2f81f7", "#8b939d"
@@ -47,8 +47,8 @@ def table_rows(row: Row, results: dict[str, list[Result]], servers: set[str]) ->
         for field, (_, places, peers) in COLUMNS.items():
             value = median_of(rounds, field)
             cells.append("" if math.isnan(value) else f"{value:,.{places}f}")
-            for peer in (BASELINES.get(system) if server == "Baseline" else server.lower() for server in peers if server in servers):
-                is_compared = SYSTEMS[system].server in ("Leasehold", "Baseline") and not math.isnan(value)
+            for peer in (f"{system}-baseline" if server == "Baseline" else server.lower() for server in peers if server in servers):
+                is_compared = SYSTEMS[system].server in ("Leasehold", *OTHER_BUILDS) and not math.isnan(value)
                 cells.append(f"{value / median_of(results[peer], field):.2f}" if is_compared and peer in results else "")
         cells.append(f"{min(rounds).rate:,.0f} to {max(rounds).rate:,.0f}")
         lines.append(f"| {' | '.join(cells)} |")
@@ -58,7 +58,7 @@ def table_rows(row: Row, results: dict[str, list[Result]], servers: set[str]) ->
 def draw_panel(parts: list[str], y: int, title: str, field: str, results: dict[Row, dict[str, list[Result]]]) -> int:
     """Appends the bars of these rows, all on one scale. Returns the `y` of the next line."""
     # One bar per server: further ways to use Leasehold, and the baseline, are only in the table.
-    groups = {row: {SYSTEMS[name].server: name for name in reversed(results[row]) if name not in BASELINES.values()} for row in results}
+    groups = {row: {SYSTEMS[name].server: name for name in reversed(results[row]) if not name.endswith("-baseline")} for row in results}
     value_max = max(median_of(results[row][system], field) for row, systems in groups.items() for system in systems.values())
     parts.append(f'<text x="2" y="{y}" font-size="16" font-weight="600">{title}</text>')
     y += 33
@@ -68,8 +68,9 @@ def draw_panel(parts: list[str], y: int, title: str, field: str, results: dict[R
         for server, system in reversed(systems.items()):
             value = median_of(results[row][system], field)
             length = max(1, round(value / value_max * BAR_LENGTH_MAX))
-            color = LEASEHOLD_COLOR if server == "Leasehold" else OTHER_COLOR
-            style = f' fill="{color}" font-weight="600"' if server == "Leasehold" else ""
+            is_leasehold = server in ("Leasehold", "Package")
+            color = LEASEHOLD_COLOR if is_leasehold else OTHER_COLOR
+            style = f' fill="{color}" font-weight="600"' if is_leasehold else ""
             parts.append(f'<text x="{BAR_LEFT - 8}" y="{y}" text-anchor="end"{style}>{row.label(system)}</text>')
             parts.append(f'<rect x="{BAR_LEFT}" y="{y - 13}" width="{length}" height="16" rx="2" fill="{color}"/>')
             parts.append(f'<text x="{BAR_LEFT + length + 6}" y="{y}"{style}>{value:,.{COLUMNS[field][1]}f}</text>')

@@ -23,10 +23,12 @@ SYSTEMS = {
     "etcd": System("etcd", "etcd", "etcd"),
 }
 SELECTABLE = list(SYSTEMS)
-# For each system that uses Leasehold, the name of the same system on the cluster of --baseline.
-BASELINES = {name: f"{name}-baseline" for name, system in SYSTEMS.items() if system.server == "Leasehold"}
-for name, baseline in BASELINES.items():
-    SYSTEMS[baseline] = System("Baseline", SYSTEMS[name].library, SYSTEMS[name].label.replace("Leasehold", "Baseline"))
+# The clusters of --package and --baseline, with their labels. Each system that uses Leasehold can also run on them.
+OTHER_BUILDS = {"Package": "Leasehold package", "Baseline": "Baseline"}
+LEASEHOLD_SYSTEMS = [name for name, system in SYSTEMS.items() if system.server == "Leasehold"]
+for server, label in OTHER_BUILDS.items():
+    for name in LEASEHOLD_SYSTEMS:
+        SYSTEMS[f"{name}-{server.lower()}"] = System(server, SYSTEMS[name].library, SYSTEMS[name].label.replace("Leasehold", label))
 LANGUAGES = {"go": "Go", "java": "Java", "python": "Python", "typescript": "TypeScript"}
 REDIS_LIBRARIES = {"go": "redsync", "java": "Redisson", "python": "redis-py", "typescript": "redlock"}
 # The fixed rate comes first, before full load has enlarged the state of the nodes.
@@ -41,7 +43,7 @@ class Row(NamedTuple):
     is_hot: bool
     rate: int  # cycles per second; 0 is full load
 
-    def select(self, requested: list[str] | None, with_baseline: bool) -> list[str]:
+    def select(self, requested: list[str] | None, other_builds: list[str]) -> list[str]:
         """Returns the requested systems that this row supports, or its default systems."""
         supported = SELECTABLE if self.language == "go" else ["leasehold", "redis"]
         if not requested:
@@ -50,8 +52,11 @@ class Row(NamedTuple):
                 requested += ["etcd", "background"] if self.clients == 1 else ["etcd"]
             if self.clients == 1 or self.callers > self.clients or self.is_hot or self.rate:
                 requested += ["redis-port", "redlock"]
-        selected = [system for system in supported if system in requested or "all" in requested]
-        return selected + [BASELINES[system] for system in selected if with_baseline and system in BASELINES]
+        selected = []
+        for system in supported:
+            if system in requested or "all" in requested:
+                selected += [system, *(f"{system}-{build.lower()}" for build in other_builds if system in LEASEHOLD_SYSTEMS)]
+        return selected
 
     def label(self, system: str) -> str:
         return SYSTEMS[system].label.format(REDIS_LIBRARIES[self.language])
