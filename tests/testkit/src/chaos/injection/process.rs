@@ -24,6 +24,9 @@ const FLOOD_CONNECTIONS: usize = 400;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 /// Number of files that a node may open in addition to those already open.
 const SPARE_FILE_DESCRIPTORS: usize = 1;
+/// A node that has just been started has hardly any files open. With a lower limit, tokio panics while it creates its
+/// runtime, instead of returning an error.
+const FILE_LIMIT_MIN: usize = 8;
 /// Range of the delay before a recovering node is killed again.
 const RECOVERY_KILL_DELAY_MS: RangeInclusive<u64> = 5..=400;
 const RECOVERY_KILL_COUNT: RangeInclusive<u32> = 1..=2;
@@ -117,7 +120,8 @@ fn lower_file_limit(testbed: &mut Testbed, id: u64) -> Result<FaultState> {
     let limits = fs::read_to_string(format!("/proc/{pid}/limits"))?;
     let files = limits.lines().find(|line| line.starts_with("Max open files")).unwrap_or_default();
     let original_limit = files.split_whitespace().nth(3).unwrap_or("1024").to_owned();
-    run(&["prlimit", "--pid", &pid.to_string(), &format!("--nofile={}:", open + SPARE_FILE_DESCRIPTORS)])?;
+    let limit = FILE_LIMIT_MIN.max(open + SPARE_FILE_DESCRIPTORS);
+    run(&["prlimit", "--pid", &pid.to_string(), &format!("--nofile={limit}:")])?;
     Ok(FaultState::FileLimit(original_limit))
 }
 
