@@ -314,7 +314,8 @@ async fn leader_without_quorum_appends_no_removal() {
         cluster.stop(id).await;
     }
     cluster.wait_for_unready_reason(leader, "").await;
-    remove_node(&cluster, leader, stopped[0]).await.unwrap_err();
+    let rejected = remove_node(&cluster, leader, stopped[0]).await.unwrap_err().to_string();
+    assert!(rejected.contains("the cluster has no majority"), "{rejected}");
     cluster.restart(stopped[1]).await;
     cluster.acquire(leader, "with a quorum again").await;
     assert_eq!(member_ids(&cluster, leader).await.len(), 4, "the failed removal took effect later");
