@@ -70,7 +70,7 @@ impl ClientSettings {
 async fn warn_about_closed_ports(variables: &Variables) {
     let addresses = variables.iter().flat_map(|(name, list)| list.split(',').map(move |address| (*name, address)));
     let probes = addresses.map(|(name, address)| async move {
-        let connected = tokio::time::timeout(PROBE_TIMEOUT, tokio::net::TcpStream::connect(address)).await;
+        let connected = tokio::time::timeout(PROBE_TIMEOUT, leasehold_platform::names::connect(address)).await;
         (!matches!(connected, Ok(Ok(_)))).then_some((name, address))
     });
     for (name, address) in join_all(probes).await.into_iter().flatten() {
