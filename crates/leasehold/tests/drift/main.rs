@@ -9,6 +9,7 @@ mod layers;
 mod limits;
 mod links;
 mod metrics;
+mod name_resolution;
 mod page;
 mod reference;
 mod repository;
