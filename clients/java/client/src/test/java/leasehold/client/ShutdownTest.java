@@ -64,6 +64,7 @@ class ShutdownTest {
                 }
                 case "interruptible" -> {
                     try (var held = lock.interruptOnLoss()) {
+                        held.check();
                         System.out.println("works");
                         Thread.sleep(Duration.ofMinutes(10).toMillis());
                     }
@@ -158,6 +159,7 @@ class ShutdownTest {
         try (var held = observer.acquire("stock")) {
             assertEquals("queued", start("endless-callback").readLine());
             waitUntil(() -> observer.get("stock").waiters() == 1);
+            held.check();
         }
         assertEquals(0, program.waitFor());
         assertNotEquals(0, holderToken(observer, "stock"));
