@@ -16,7 +16,7 @@ test("a process", { ...NEEDS_NODE, concurrency: true }, async (context) => {
   const cases: Record<string, () => Promise<void>> = {
     async "sends a background release before process.exit()"() {
       await run(node, `(await locks.acquire("exit", { ttlMs: 3_600_000 })).releaseInBackground(); process.exit()`);
-      await locks.request("exit", Boolean);
+      await locks.request("exit", { signal: AbortSignal.timeout(30_000) }, Boolean);
     },
 
     async "has nothing that keeps it alive after a lock and a watch"() {

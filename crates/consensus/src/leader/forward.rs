@@ -146,7 +146,7 @@ async fn run_stream(
     }
 }
 
-/// Packs commands into messages of bounded size. Skips commands whose callers are no longer waiting.
+/// Packs commands into messages of bounded size. Skips abandoned commands.
 pub(crate) fn pack_commands(
     buffer: &mut Vec<Proposal>,
     pending: &mut PendingReplies,
@@ -156,7 +156,7 @@ pub(crate) fn pack_commands(
     let mut message = pb::ForwardRequest::default();
     let mut bytes = 0;
     for forwarded in buffer.drain(..) {
-        if forwarded.reply.is_closed() {
+        if forwarded.is_abandoned() {
             continue;
         }
         if bytes + forwarded.command.len() > MESSAGE_BYTES_MAX && !message.commands.is_empty() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use leasehold_state_machine::Outcome;
+use leasehold_state_machine::{Operation, Outcome, codec};
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of queued commands. Additional commands are rejected as busy.
@@ -38,7 +38,7 @@ pub(crate) enum Reply {
 /// The channel on which one caller receives the results of its commands.
 pub(crate) struct ResultChannel {
     sender: mpsc::UnboundedSender<(u64, ProposalResult)>,
-    /// The caller no longer needs any command with a sequence number below this.
+    /// The caller no longer waits for any command with a sequence number below this.
     pub(crate) low_water_mark: AtomicU64,
 }
 
@@ -95,8 +95,8 @@ impl Reply {
         }
     }
 
-    /// Returns whether the caller has stopped waiting, in which case the command can be dropped without being sent.
-    pub(crate) fn is_closed(&self) -> bool {
+    /// Returns whether the caller has stopped waiting.
+    fn is_closed(&self) -> bool {
         match self {
             Self::Local(reply) => reply.is_closed(),
             Self::Pipelined(sender) => sender.is_closed(),
@@ -109,6 +109,16 @@ impl Reply {
 pub(crate) struct Proposal {
     pub(crate) command: Bytes,
     pub(crate) reply: Reply,
+}
+
+impl Proposal {
+    /// Returns whether the command can be dropped, because its caller has stopped waiting. A release is never dropped:
+    /// a process may exit right after it has sent one, and the lock would then stay held for its whole TTL.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.reply.is_closed()
+            && !codec::decode_command(&self.command)
+                .is_ok_and(|command| matches!(command.operation, Operation::Release(_) | Operation::EndHold(_)))
+    }
 }
 
 /// The sending end of the proposer's queue, or of the queue for a forwarding stream. Cheap to clone.

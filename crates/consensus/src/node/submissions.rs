@@ -108,8 +108,8 @@ impl<T: Send + 'static> SubmitPipeline<T> {
 
     fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {
         let sent = self.in_flight.take(sequence);
-        // All commands before the start of the window have completed or been resent, so any still queued can be
-        // dropped.
+        // All commands before the start of the window have completed or been resent, so any still queued count as
+        // abandoned.
         self.channel.low_water_mark.store(self.in_flight.first_sequence, Ordering::Relaxed);
         sent
     }

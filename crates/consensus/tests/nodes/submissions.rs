@@ -6,11 +6,11 @@ use std::time::Duration;
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{SubmitError, SubmitOutcome, SubmitPipeline, Tuning, debug};
 use leasehold_state_machine::{
-    CALL_MS_MAX, CancelAcquire, CancelOutcome, LOG_TIME_STEP_MS_MAX, Operation, Outcome, RequestId,
+    CALL_MS_MAX, CancelAcquire, CancelOutcome, HeldLock, LOG_TIME_STEP_MS_MAX, Operation, Outcome, Release, RequestId,
 };
 use serde_json::Value;
 
-use crate::cluster::{Cluster, TIMEOUT};
+use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
 
 /// Returns the commands with the given operation from the log of node 1, which must be stopped.
 fn logged_commands(cluster: &Cluster, operation: &str) -> Vec<Value> {
@@ -100,6 +100,29 @@ async fn batched_submissions_complete_across_leader_change() {
     for (name, result) in results {
         let Ok(SubmitOutcome::Certain(Outcome::Granted(granted))) = result else { panic!("{name}: {result:?}") };
         assert_eq!(granted.grants[0].name, name);
+    }
+}
+
+/// The pipeline is dropped before the proposer or the forwarding stream has seen either command.
+#[tokio::test]
+async fn release_outlives_its_caller_but_acquire_does_not() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    let leader = cluster.wait_for_leader().await;
+    for via in [leader, leader % 3 + 1] {
+        let (held, wanted) = (format!("held-{via}"), format!("wanted-{via}"));
+        let token = cluster.acquire(via, &held).await;
+        let node = cluster.nodes[&via].clone();
+        let locks = vec![HeldLock { name: held.clone(), token }];
+        let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: 0 };
+        let mut submissions = node.new_pipeline();
+        submissions.submit((), None, cluster.acquire_operation(&wanted), deadline_after(TIMEOUT));
+        submissions.submit((), None, Operation::Release(release), deadline_after(TIMEOUT));
+        drop(submissions);
+
+        // This command follows the other two through the same queues, and fails unless its lock is free.
+        cluster.acquire(via, &wanted).await;
+        cluster.wait_for_catch_up().await;
+        assert!(!is_held_with_token(&node, &held, token), "the release through node {via} was dropped");
     }
 }
 

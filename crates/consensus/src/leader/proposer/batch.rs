@@ -73,8 +73,8 @@ impl PendingProposals {
     /// Removes and returns the commands that fit into one entry. `close_cost` returns the number of grants and waits
     /// that a command ends by closing a lease.
     pub(crate) fn take_batch(&mut self, allow_expensive: bool, close_cost: impl Fn(&Bytes) -> usize) -> ProposalBatch {
-        self.ready.retain(|proposal| !proposal.reply.is_closed());
-        self.postponed.retain(|proposal| !proposal.reply.is_closed());
+        self.ready.retain(|proposal| !proposal.is_abandoned());
+        self.postponed.retain(|proposal| !proposal.is_abandoned());
         let budget = if allow_expensive { CLOSE_COST_PER_ENTRY_MAX } else { CHEAP_CLOSE_COST_MAX };
         let mut total_cost = 0;
         let mut fits = |proposal: &Proposal| {

@@ -112,6 +112,17 @@ async fn each_request_in_batch_gets_own_response() {
     assert_eq!(socket.read_responses(1).await[&8]["body"]["reason"], "NOT_JSON");
 }
 
+/// A process that exits sends its last release and closes the connection without waiting for the response.
+#[tokio::test]
+async fn release_outlives_the_connection() {
+    let server = Server::start().await;
+    let mut socket = WebSocketClient::open(&server).await;
+    assert_eq!(socket.call("hold", hold_body(1, "a")).await["state"], "held");
+    socket.send([(2, "release", json!({"id": hold_id(1)}))]).await;
+    drop(socket);
+    assert_eq!(call_ok(&server, "hold", long_poll_body(2, "a")).await["state"], "held");
+}
+
 #[tokio::test]
 async fn locks_and_queue_positions_outlive_the_connection() {
     let server = Server::start().await;
