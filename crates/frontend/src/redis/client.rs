@@ -17,6 +17,7 @@ use leasehold_redis::{
 use leasehold_state_machine::{HolderSummary, Principal, RedisSender};
 
 use super::accounts::Account;
+use super::drain::Library;
 use super::errors::{self, CommandError, Result};
 use super::execute::{CommandContext, ExecutionOutput, Program, execute, read_holders};
 use super::info;
@@ -52,7 +53,9 @@ pub(super) struct RedisClient {
     name: Bytes,
     /// See [`RedisSender::copy_version`]. The copy of a move announces it in `name`.
     copy_version: u32,
-    pub(super) library_name: Bytes,
+    /// Derived from `library_name`.
+    pub(super) library: Library,
+    library_name: Bytes,
     library_version: Bytes,
     transactions: TransactionState,
     subscriptions: Subscriptions,
@@ -102,6 +105,7 @@ impl RedisClient {
             account: server.accounts.default_account(),
             name: Bytes::new(),
             copy_version: 0,
+            library: Library::Unnamed,
             library_name: Bytes::new(),
             library_version: Bytes::new(),
             transactions: TransactionState::default(),

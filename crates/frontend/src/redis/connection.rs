@@ -149,7 +149,7 @@ impl RedisConnection {
     async fn handle_buffered_requests(&mut self, client: &mut RedisClient) -> io::Result<bool> {
         let mut has_handled_request = false;
         let mut next = None;
-        let mut busy_guard = self.server.drain.track_commands(&client.library_name);
+        let mut busy_guard = self.server.drain.track_commands(client.library);
         loop {
             self.decoder.set_unauthenticated(self.is_unauthenticated(client));
             let request = match next.take().or_else(|| self.decoder.next(&mut self.input).transpose()) {
@@ -170,7 +170,7 @@ impl RedisConnection {
                 }
             };
             has_handled_request = true;
-            if let Some(action) = self.drain.record_request(&self.server.drain, &client.library_name, &request) {
+            if let Some(action) = self.drain.record_request(&self.server.drain, client.library, &request) {
                 self.flush().await?;
                 drop(busy_guard.take());
                 match action {
@@ -279,7 +279,7 @@ impl RedisConnection {
         let CommandResponse { reply, cancel_guard, was_executed, .. } = response;
         self.has_failed_command |= was_executed == Some(false);
         if was_executed.is_some() {
-            self.drain.record_lock_use(&self.server.drain, &client.library_name);
+            self.drain.record_lock_use(&self.server.drain, client.library);
         }
         reply.encode(client.protocol, &mut self.output);
         self.peak_buffer_bytes = self.peak_buffer_bytes.max(self.output.len());

@@ -71,8 +71,8 @@ pub(super) enum DrainAction {
 }
 
 /// The libraries that a drain treats differently.
-#[derive(PartialEq, Eq)]
-enum Library {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Library {
     RedisPy,
     Lettuce,
     GoRedisOrIoredis,
@@ -83,7 +83,7 @@ enum Library {
 
 impl Library {
     /// `name` is the one from `CLIENT SETINFO`, which may have a suffix.
-    fn from_name(name: &[u8]) -> Self {
+    pub(super) fn from_name(name: &[u8]) -> Self {
         match name {
             [] => Self::Unnamed,
             _ if name.starts_with(b"redis-py") => Self::RedisPy,
@@ -100,8 +100,8 @@ impl Drain {
     }
 
     /// Returns a guard that delays the withdrawal from Sentinel. redis-py needs none, and may be blocked in `BLPOP`.
-    pub(super) fn track_commands(&self, library: &[u8]) -> Option<Arc<()>> {
-        (Library::from_name(library) != Library::RedisPy).then(|| Arc::clone(&self.busy_connections))
+    pub(super) fn track_commands(&self, library: Library) -> Option<Arc<()>> {
+        (library != Library::RedisPy).then(|| Arc::clone(&self.busy_connections))
     }
 
     /// Makes Sentinel name other masters. Returns immediately if there are no clients, or no nodes for them.
@@ -148,8 +148,7 @@ impl Drain {
 
 impl ConnectionDrain {
     /// Records a request before it is handled. Returns what to do with it, or `None` if the node is not draining.
-    pub(super) fn record_request(&mut self, drain: &Drain, library: &[u8], request: &Request) -> Option<DrainAction> {
-        let library = Library::from_name(library);
+    pub(super) fn record_request(&mut self, drain: &Drain, library: Library, request: &Request) -> Option<DrainAction> {
         let is_redisson = || library == Library::Unnamed && is_redisson_script(request);
         if self.redirected.is_none() && is_redisson() {
             self.is_redisson = true;
@@ -167,9 +166,8 @@ impl ConnectionDrain {
     }
 
     /// Records that a lock command was handled.
-    pub(super) fn record_lock_use(&mut self, drain: &Drain, library: &[u8]) {
+    pub(super) fn record_lock_use(&mut self, drain: &Drain, library: Library) {
         if self.guard.is_none() {
-            let library = Library::from_name(library);
             let is_lettuce = library == Library::Lettuce;
             self.guard =
                 Some(if is_lettuce { &drain.lettuce_connections } else { &drain.lock_connections }.subscribe());

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use leasehold_redis::{COPY_CLIENT_NAME, ClientCommand, Hello, Protocol, Reply};
 
 use super::super::accounts::{Account, find_account_by_token};
+use super::super::drain::Library;
 use super::super::info;
 use super::super::listeners::PortKind;
 use super::super::server::RedisServer;
@@ -70,6 +71,7 @@ impl RedisClient {
             ClientCommand::SetInfo { attribute, value } => {
                 let field = if attribute == "lib-name" { &mut self.library_name } else { &mut self.library_version };
                 *field = value.clone();
+                self.library = Library::from_name(&self.library_name);
                 Reply::ok()
             }
             ClientCommand::SetName(name) => {
