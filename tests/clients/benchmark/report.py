@@ -6,7 +6,7 @@ import math
 from statistics import median
 
 from .measure import Result
-from .rows import LANGUAGES, OTHER_BUILDS, SYSTEMS, Row
+from .rows import LANGUAGES, OTHER_BUILDS, SYSTEMS, Row, on_build
 
 # The chart has no background. These colors have a contrast of at least 3:1 to both white and near-black.
 TEXT_COLOR, LEASEHOLD_COLOR, OTHER_COLOR = "#737b85", "#2f81f7", "#8b939d"
@@ -47,7 +47,7 @@ def table_rows(row: Row, results: dict[str, list[Result]], servers: set[str]) ->
         for field, (_, places, peers) in COLUMNS.items():
             value = median_of(rounds, field)
             cells.append("" if math.isnan(value) else f"{value:,.{places}f}")
-            for peer in (f"{system}-baseline" if server == "Baseline" else server.lower() for server in peers if server in servers):
+            for peer in (on_build(system, server) if server == "Baseline" else server.lower() for server in peers if server in servers):
                 is_compared = SYSTEMS[system].server in ("Leasehold", *OTHER_BUILDS) and not math.isnan(value)
                 cells.append(f"{value / median_of(results[peer], field):.2f}" if is_compared and peer in results else "")
         cells.append(f"{min(rounds).rate:,.0f} to {max(rounds).rate:,.0f}")
@@ -58,7 +58,9 @@ def table_rows(row: Row, results: dict[str, list[Result]], servers: set[str]) ->
 def draw_panel(parts: list[str], y: int, title: str, field: str, results: dict[Row, dict[str, list[Result]]]) -> int:
     """Appends the bars of these rows, all on one scale. Returns the `y` of the next line."""
     # One bar per server: further ways to use Leasehold, and the baseline, are only in the table.
-    groups = {row: {SYSTEMS[name].server: name for name in reversed(results[row]) if not name.endswith("-baseline")} for row in results}
+    groups = {
+        row: {SYSTEMS[name].server: name for name in reversed(results[row]) if SYSTEMS[name].server != "Baseline"} for row in results
+    }
     value_max = max(median_of(results[row][system], field) for row, systems in groups.items() for system in systems.values())
     parts.append(f'<text x="2" y="{y}" font-size="16" font-weight="600">{title}</text>')
     y += 33

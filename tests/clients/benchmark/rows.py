@@ -26,9 +26,16 @@ SELECTABLE = list(SYSTEMS)
 # The clusters of --package and --baseline, with their labels. Each system that uses Leasehold can also run on them.
 OTHER_BUILDS = {"Package": "Leasehold package", "Baseline": "Baseline"}
 LEASEHOLD_SYSTEMS = [name for name, system in SYSTEMS.items() if system.server == "Leasehold"]
+
+
+def on_build(system: str, build: str) -> str:
+    """Returns the name of `system` on one of `OTHER_BUILDS`."""
+    return f"{system}-{build.lower()}"
+
+
 for server, label in OTHER_BUILDS.items():
     for name in LEASEHOLD_SYSTEMS:
-        SYSTEMS[f"{name}-{server.lower()}"] = System(server, SYSTEMS[name].library, SYSTEMS[name].label.replace("Leasehold", label))
+        SYSTEMS[on_build(name, server)] = System(server, SYSTEMS[name].library, SYSTEMS[name].label.replace("Leasehold", label))
 LANGUAGES = {"go": "Go", "java": "Java", "python": "Python", "typescript": "TypeScript"}
 REDIS_LIBRARIES = {"go": "redsync", "java": "Redisson", "python": "redis-py", "typescript": "redlock"}
 # The fixed rate comes first, before full load has enlarged the state of the nodes.
@@ -55,7 +62,7 @@ class Row(NamedTuple):
         selected = []
         for system in supported:
             if system in requested or "all" in requested:
-                selected += [system, *(f"{system}-{build.lower()}" for build in other_builds if system in LEASEHOLD_SYSTEMS)]
+                selected += [system, *(on_build(system, build) for build in other_builds if system in LEASEHOLD_SYSTEMS)]
         return selected
 
     def label(self, system: str) -> str:

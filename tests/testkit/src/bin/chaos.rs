@@ -82,7 +82,7 @@ struct ChaosArgs {
     binary: Option<PathBuf>,
     /// Number of nodes: 3, 5 or 7
     #[arg(long, default_value_t = 3)]
-    nodes: u64,
+    nodes: u32,
     /// Number of client processes
     #[arg(long, default_value_t = 3)]
     clients: u32,
@@ -134,7 +134,7 @@ fn main() -> ExitCode {
 }
 
 fn dispatch(args: ChaosArgs) -> Result<bool> {
-    ensure!((3..=NODES_MAX).step_by(2).any(|count| count == args.nodes), "--nodes: expected 3, 5 or 7");
+    ensure!((3..=NODES_MAX).step_by(2).any(|count| count == u64::from(args.nodes)), "--nodes: expected 3, 5 or 7");
     match args.mode {
         Some(ChaosCommand::Judge { folder }) => {
             let report = recheck_run(&folder)?;
@@ -237,7 +237,7 @@ fn build_run_options(args: &ChaosArgs, seed: u64) -> Result<RunOptions> {
         excessive_drift: args.beyond_drift,
         expect_violation: args.expect_violation,
         environment: args.node_env.iter().map(|assignment| parse_env_var(assignment)).collect::<Result<_>>()?,
-        nodes: args.nodes,
+        nodes: args.nodes.into(),
         clients: args.clients,
         workers: args.workers,
         locks: args.locks,
@@ -262,6 +262,14 @@ fn select_workload(args: &ChaosArgs) -> Result<WorkloadKind> {
     }
 }
 
+/// Returns the flags for the size of a run that differ from their defaults.
+fn size_flags(args: &ChaosArgs) -> impl Iterator<Item = String> {
+    [("nodes", args.nodes, 3), ("clients", args.clients, 3), ("workers", args.workers, 6), ("locks", args.locks, 8)]
+        .into_iter()
+        .filter(|(_, value, default)| value != default)
+        .map(|(name, value, _)| format!("--{name}={value}"))
+}
+
 /// Returns the command line that reproduces the run.
 fn repro_command(args: &ChaosArgs, seed: u64) -> String {
     let mut command_line = format!("cargo run --release -p leasehold-testkit --bin chaos -- --seed {seed}");
@@ -281,12 +289,8 @@ fn repro_command(args: &ChaosArgs, seed: u64) -> String {
         Some(WorkloadKind::Tokens) => command_line.push_str(" --workload tokens"),
         Some(WorkloadKind::Everything) | None => {}
     }
-    if args.nodes != 3 {
-        command_line.push_str(&format!(" --nodes {}", args.nodes));
-    }
-    let size_flags = [("clients", args.clients, 3), ("workers", args.workers, 6), ("locks", args.locks, 8)];
-    for (name, value, _) in size_flags.into_iter().filter(|(_, value, default)| value != default) {
-        command_line.push_str(&format!(" --{name} {value}"));
+    for word in size_flags(args) {
+        command_line.push_str(&format!(" {word}"));
     }
     if let Some(binary) = &args.binary {
         command_line.push_str(&format!(" --binary {}", binary.display()));
@@ -300,10 +304,7 @@ fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
     // Halve the seed so that the following seeds cannot overflow.
     let seed = args.seed.unwrap_or_else(|| random_seed() >> 1);
     let mut child_args = vec!["--short".to_owned(), "--binary".into(), binary.display().to_string()];
-    child_args.extend(["--nodes".to_owned(), args.nodes.to_string()]);
-    for (name, value) in [("--clients", args.clients), ("--workers", args.workers), ("--locks", args.locks)] {
-        child_args.extend([name.to_owned(), value.to_string()]);
-    }
+    child_args.extend(size_flags(args));
     if !args.only.is_empty() {
         let only = args.only.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         child_args.extend(["--only".to_owned(), only]);
