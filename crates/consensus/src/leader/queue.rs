@@ -112,8 +112,9 @@ pub(crate) struct Proposal {
 }
 
 impl Proposal {
-    /// Returns whether the command can be dropped, because its caller has stopped waiting. A release is never dropped:
-    /// a process may exit right after it has sent one, and the lock would then stay held for its whole TTL.
+    /// Returns whether the command can be dropped, because its caller has stopped waiting. `Release` and `EndHold` stay
+    /// queued: a process may exit right after it has sent one, and its lock would then stay held for the whole TTL.
+    /// Nobody retries such a command, so a change of leader can still lose it.
     pub(crate) fn is_abandoned(&self) -> bool {
         self.reply.is_closed()
             && !codec::decode_command(&self.command)

@@ -4,7 +4,7 @@
 //! Commands on different keys therefore run concurrently and share log entries. The difference is not observable:
 //!
 //! - Replies are sent in order, and the commands' initial submissions enter the log in order. If the pipeline fails
-//!   partway, no command was applied without those before it.
+//!   partway, no command except a release was applied without those before it.
 //! - A command that shares a key with one in flight starts after that one completes.
 //! - Any other work, such as a read, waits for the command's [`Turn`]. No later command starts in the meantime.
 //!
@@ -110,7 +110,7 @@ impl<F: Future> Pipeline<F> {
 impl<F: Future> Drop for Pipeline<F> {
     fn drop(&mut self) {
         // The leader skips commands whose futures were dropped. Drop in reverse order, so that it cannot skip one
-        // command and still apply a later one.
+        // command and still apply a later one. It never skips a release, which frees only what the client gave up.
         while self.in_flight.pop_back().is_some() {}
     }
 }

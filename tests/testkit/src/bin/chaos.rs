@@ -262,12 +262,9 @@ fn select_workload(args: &ChaosArgs) -> Result<WorkloadKind> {
     }
 }
 
-/// Returns the flags for the size of a run that differ from their defaults.
-fn size_flags(args: &ChaosArgs) -> impl Iterator<Item = String> {
-    [("nodes", args.nodes, 3), ("clients", args.clients, 3), ("workers", args.workers, 6), ("locks", args.locks, 8)]
-        .into_iter()
-        .filter(|(_, value, default)| value != default)
-        .map(|(name, value, _)| format!("--{name}={value}"))
+fn size_flags(args: &ChaosArgs) -> [String; 4] {
+    [("nodes", args.nodes), ("clients", args.clients), ("workers", args.workers), ("locks", args.locks)]
+        .map(|(name, value)| format!("--{name}={value}"))
 }
 
 /// Returns the command line that reproduces the run.
