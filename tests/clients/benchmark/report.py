@@ -58,9 +58,7 @@ def table_rows(row: Row, results: dict[str, list[Result]], servers: set[str]) ->
 def draw_panel(parts: list[str], y: int, title: str, field: str, results: dict[Row, dict[str, list[Result]]]) -> int:
     """Appends the bars of these rows, all on one scale. Returns the `y` of the next line."""
     # One bar per server: further ways to use Leasehold, and the baseline, are only in the table.
-    groups = {
-        row: {SYSTEMS[name].server: name for name in reversed(results[row]) if SYSTEMS[name].server != "Baseline"} for row in results
-    }
+    groups = {row: {SYSTEMS[name].server: name for name in reversed(results[row]) if SYSTEMS[name].server != "Baseline"} for row in results}
     value_max = max(median_of(results[row][system], field) for row, systems in groups.items() for system in systems.values())
     parts.append(f'<text x="2" y="{y}" font-size="16" font-weight="600">{title}</text>')
     y += 33
