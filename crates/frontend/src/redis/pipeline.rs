@@ -110,7 +110,7 @@ impl<F: Future> Pipeline<F> {
 impl<F: Future> Drop for Pipeline<F> {
     fn drop(&mut self) {
         // The leader skips commands whose futures were dropped. Drop in reverse order, so that it cannot skip one
-        // command and still apply a later one. It never skips a release, which frees only what the client gave up.
+        // command and still apply a later one. A `Release` is not skipped: it frees only what the client gave up.
         while self.in_flight.pop_back().is_some() {}
     }
 }
