@@ -245,6 +245,16 @@ fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
     assert!(cases["answers/remove no"].as_u64() > Some(0), "{cases}");
 }
 
+/// In these seeds, the operator asks the node whose disk is slow. It still names the dead leader.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn distant_node_does_not_count_its_own_very_slow_disk() {
+    let scenario = "--voters 5 --round-trip 300 --persistent power-cut:leader,very-slow-disk:follower --backlog none";
+    for seed in [5, 13] {
+        passing_cases(&format!("--seed {seed} {scenario} --ask health {NO_RANDOM_FAULTS} --once")).unwrap();
+    }
+}
+
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn five_nodes_that_wait_for_a_snapshot_resume_as_soon_as_plain_raft() {

@@ -72,14 +72,15 @@ impl Assessment {
         };
         let is_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
         let hung_after = if is_slow { limits.sustained } else { limits.failed };
+        let longest_sync = report.disk_stall.max(report.last_sync);
         // A new leader would restart a catch-up that advances. It could only improve on one that is stuck.
         let is_advancing = report.append_age.is_some_and(|age| age < catch_up_timeout);
         // Each problem, whether the voter has it, and the delay that it implies beyond the measured one.
         let rules = [
             (Problem::Stopping, report.is_stopping, never),
             (Problem::Approved, evidence.is_approved, now),
-            (Problem::HungDisk, report.disk_stall.max(report.last_sync) >= hung_after, now),
-            (Problem::SlowDisk, is_slow, now),
+            (Problem::HungDisk, longest_sync >= hung_after, now),
+            (Problem::SlowDisk, is_slow || (limits.slow_sync..limits.failed).contains(&longest_sync), now),
             (Problem::FullDisk, report.lacks_disk_space, now),
             (Problem::NoDescriptors, report.lacks_descriptors, limits.sustained),
             (Problem::Starved, report.lacks_cpu, limits.failed),
@@ -89,7 +90,7 @@ impl Assessment {
             (Problem::SlowApply, report.durable_index < index, now),
         ];
         let found = rules.into_iter().filter(|(_, applies, _)| *applies);
-        let measured = report.disk_stall.max(report.last_sync).max(report.log_stall);
+        let measured = longest_sync.max(report.log_stall);
         Self {
             delay: found.clone().map(|(.., delay)| delay).fold(measured, Duration::max),
             problems: found.map(|(problem, ..)| problem).collect(),

@@ -8,8 +8,8 @@ use super::{Node, RaftInstance};
 use crate::leader::assessment::Problem;
 use crate::leader::health::{ClusterHealth, DISK_REMEDY, LINK_REMEDY};
 use crate::raft::progress::Evidence;
-use crate::types::Role;
 use crate::types::term::Term;
+use crate::types::{RaftId, Role};
 
 impl Node {
     /// Keeps this node from stepping down as the leader, so that a simulation can compare those rules with plain Raft.
@@ -32,16 +32,18 @@ impl RaftInstance {
     /// Queries all members and evaluates their health.
     pub(super) async fn query_health(&self) -> (Vec<NodeState>, ClusterHealth) {
         // Read these before the query: members need not have applied entries that are committed while it runs.
-        let has_leader = self.leadership.known_leader().borrow().is_some();
-        let mut catch_up_index = self.leadership.catch_up_index().filter(|_| has_leader);
+        let known_leader = *self.leadership.known_leader().borrow();
+        let mut catch_up_index = known_leader.and(self.leadership.catch_up_index());
         let mut members = self.query_members().await;
-        let other_leader = members.iter().find(|member| !has_leader && member.role == Role::Leader);
+        let other_leader = find_other_leader(&members, known_leader);
         if let Some(leader) = other_leader {
             let index = leader.progress.as_ref().map_or(leader.applied, |report| report.catch_up_index);
             catch_up_index = Some(index).filter(|index| *index > 0);
         }
+        // This node may have learned of that leader during the query.
+        let is_detached = other_leader.is_some_and(|it| Some(it.raft_id) != *self.leadership.known_leader().borrow());
         let evidence = members.iter().filter(|member| member.is_up).map(|member| {
-            let is_detached = other_leader.is_some() && member.raft_id == *self.raft.node_id();
+            let is_detached = is_detached && member.raft_id == *self.raft.node_id();
             (
                 member.raft_id,
                 Evidence { index: member.applied, report: member.progress.clone(), is_detached, is_approved: false },
@@ -104,5 +106,36 @@ impl RaftInstance {
         (report.log_stall >= limits.sustained).then(|| {
             format!("the leader, node {}, commits no entries: check the nodes' disks and links", leader.number())
         })
+    }
+}
+
+/// Returns the cluster's leader, unless it is the known one. A node with a slow disk needs seconds to store a new vote.
+/// Meanwhile, the node reports the previous leader, and a commit index that would hide its own lag.
+fn find_other_leader(members: &[NodeState], known_leader: Option<RaftId>) -> Option<&NodeState> {
+    let mut leaders = members.iter().filter(|member| member.role == Role::Leader);
+    let is_confirmed = leaders.clone().any(|leader| Some(leader.raft_id) == known_leader);
+    leaders.next().filter(|_| !is_confirmed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::status::test_node;
+
+    /// Found by simulation seed 874.
+    #[test]
+    fn other_leader_is_found_unless_the_known_one_still_leads() {
+        for (leaders, known, expected) in [
+            (&[2][..], Some(2), None),
+            (&[2], None, Some(2)),
+            (&[2], Some(3), Some(2)),
+            (&[2, 3], Some(3), None),
+            (&[], Some(3), None),
+        ] {
+            let role = |id| if leaders.contains(&id) { Role::Leader } else { Role::Follower };
+            let members = [1, 2, 3].map(|id| NodeState { role: role(id), ..test_node(id, true) });
+            let found = find_other_leader(&members, known.map(RaftId)).map(|leader| leader.id);
+            assert_eq!(found, expected, "leaders {leaders:?}, known {known:?}");
+        }
     }
 }

@@ -52,7 +52,7 @@ pub(crate) struct Evidence {
     /// Stands in for the indexes of a build before 0.3.0, which sends no report.
     pub(crate) index: u64,
     pub(crate) report: Option<Progress>,
-    /// Whether it has no leader, although the cluster has one.
+    /// Whether the cluster has a leader that it does not follow.
     pub(crate) is_detached: bool,
     /// Whether `cluster can-stop` has approved its stop. Only a removal considers this.
     pub(crate) is_approved: bool,
@@ -126,6 +126,8 @@ pub(crate) struct StallLimits {
     /// 1.5 s: a disk or link counts as failed, and a leader that does not serve steps down. This outlasts three
     /// retransmissions by TCP.
     pub(crate) failed: Duration,
+    /// 1.5 s: a disk is slow. Unlike the other limits, this does not grow with the round trip.
+    pub(crate) slow_sync: Duration,
     /// 5 s: the stall is logged, and the node is not ready. Cloud disks sometimes pause for almost this long.
     pub(crate) sustained: Duration,
     /// 60 s: a node whose disk hangs exits. Monitoring has seen the stall by then.
@@ -135,8 +137,9 @@ pub(crate) struct StallLimits {
 impl StallLimits {
     pub(crate) fn new(election_max: Duration, round_trip: Duration) -> Self {
         let unit = (2 * election_max).max(STALL_UNIT_MIN);
+        let slow_sync = unit * 15 / 8;
         let [report_age, echo, failed, sustained, fatal] =
-            [unit / 2, unit, unit * 15 / 8, unit * 25 / 4, unit * 75].map(|base| call_timeout(base, round_trip));
-        Self { report_age, echo, failed, sustained, fatal }
+            [unit / 2, unit, slow_sync, unit * 25 / 4, unit * 75].map(|base| call_timeout(base, round_trip));
+        Self { report_age, echo, failed, slow_sync, sustained, fatal }
     }
 }

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
-use crate::leader::assessment::Baseline;
+use crate::leader::assessment::{Assessment, Baseline};
 use crate::raft::progress::{Evidence, Progress, StallLimits};
 
 #[derive(Debug, Clone, Copy)]
@@ -120,6 +120,22 @@ fn tolerance_stops_and_problems_follow_from_disks_indexes_and_links() {
         let found: Vec<_> = (1..=size).filter_map(|id| health.problem(RaftId(id))).collect();
         let found: Vec<_> = found.iter().map(|text| text.split_once(" (").expect("it has a remedy").0).collect();
         assert_eq!(found.join("; "), problems);
+    }
+}
+
+/// Found by simulation seed 874.
+#[test]
+fn slow_disk_is_reported_whatever_the_round_trip() {
+    let ms = Duration::from_millis;
+    for round_trip in [0, 100, 429].map(ms) {
+        let baseline = Baseline::new(0, StallLimits::new(Duration::ZERO, round_trip));
+        for (sync, is_working) in [(1_400, true), (1_500, false), (2_800, false), (9_000, false)] {
+            let completed = Progress { last_sync: ms(sync), ..Progress::default() };
+            for report in [completed, Progress { disk_stall: ms(sync), ..Progress::default() }] {
+                let voter = Assessment::new(report.into(), baseline);
+                assert_eq!(voter.is_working(), is_working, "{round_trip:?}: {voter:?}");
+            }
+        }
     }
 }
 
