@@ -75,7 +75,7 @@ use crate::transport::Transport;
 use crate::types::clock::deadline_after;
 use crate::types::{Member, NodeNumber, RaftId, ReadError, StopReason, voter_members};
 
-/// The delay between attempts to reach a leader.
+/// The minimum time from one attempt to reach a leader to the next.
 const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A handle to one node of the cluster. Cheap to clone. Dropping it does not stop the node; call [`Node::shutdown`] for

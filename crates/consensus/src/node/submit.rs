@@ -211,7 +211,7 @@ impl RaftInstance {
     ) -> SubmitResult {
         let submitted = async {
             if pause {
-                Box::pin(self.sleep_before_retry(deadline)).await?;
+                Box::pin(self.wait_for_retry(deadline_after(RETRY_INTERVAL), deadline)).await?;
             }
             self.submit_with_retries(command, deadline, &mut maybe_applied).await
         };
@@ -232,8 +232,9 @@ impl RaftInstance {
                 None => Box::pin(self.wait_for_leader(&mut known, deadline)).await?,
             };
             let (reply, result) = oneshot::channel();
+            let retry_at = deadline_after(RETRY_INTERVAL);
             if !self.send_command(leader, command, || Reply::Local(reply)) {
-                Box::pin(self.sleep_before_retry(deadline)).await?;
+                Box::pin(self.wait_for_retry(retry_at, deadline)).await?;
                 continue;
             }
             // A node that stops clears its leader, so this wait also ends on shutdown.
@@ -245,7 +246,7 @@ impl RaftInstance {
                     NextStep::Respond(answer) => return answer,
                     NextStep::Resend { in_doubt } => {
                         *maybe_applied |= in_doubt;
-                        Box::pin(self.sleep_before_retry(deadline)).await?;
+                        Box::pin(self.wait_for_retry(retry_at, deadline)).await?;
                     }
                 },
                 _ = leader_changed => *maybe_applied = true,
@@ -290,11 +291,15 @@ impl RaftInstance {
         }
     }
 
-    async fn sleep_before_retry(&self, deadline: Instant) -> Result<(), SubmitError> {
+    /// Does not yield if `retry_at` has passed. Commands that are polled late are thus resent in the order of their
+    /// polls, regardless of how their attempts ended. Redis pipelines rely on this.
+    async fn wait_for_retry(&self, retry_at: Instant, deadline: Instant) -> Result<(), SubmitError> {
         if time_until(deadline) <= RETRY_INTERVAL {
             return Err(self.no_leader_submit_error());
         }
-        tokio::time::sleep(RETRY_INTERVAL).await;
+        if !time_until(retry_at).is_zero() {
+            tokio::time::sleep_until(retry_at).await;
+        }
         Ok(())
     }
 }

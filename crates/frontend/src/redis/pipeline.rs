@@ -16,30 +16,41 @@ use std::collections::{HashSet, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{MaybeDone, maybe_done, poll_immediate};
+use leasehold_consensus::clock::{deadline_after, time_until};
+use tokio::task::coop::unconstrained;
+use tokio::time::Instant;
 
 /// Maximum number of concurrent commands per connection.
 const PIPELINE_DEPTH_MAX: usize = 64;
+const _: () = assert!(PIPELINE_DEPTH_MAX <= u64::BITS as usize, "each command needs a bit in `barriers`");
+/// Commands that have not been polled for this long may have to be resent. If this were below the consensus crate's
+/// `RETRY_INTERVAL`, a command could still be pausing while a later one is resent.
+const RESUME_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The in-flight commands of one connection. `F` is the future that executes one command.
 pub(super) struct Pipeline<F: Future> {
     /// The started commands, in request order. Each is polled once when it starts, and after that only when it is at
-    /// the front.
+    /// the front, or by `resume`.
     in_flight: VecDeque<Pin<Box<MaybeDone<F>>>>,
     keys: HashSet<Bytes>,
     started_count: usize,
     turn_state: Arc<TurnState>,
+    /// When `resume` is due. `None` until a command is awaited.
+    resume_at: Option<Instant>,
 }
 
 #[derive(Default)]
 struct TurnState {
     completed_count: AtomicUsize,
-    /// Set once a command has called `Turn::wait`. No further command is then admitted, so none can overtake it.
-    has_barrier: AtomicBool,
+    /// One bit for the position of each command that has called `Turn::wait`. No later command is then admitted or
+    /// resumed, so none can overtake it.
+    barriers: AtomicU64,
 }
 
 /// A command's position in the pipeline. Its turn starts once all earlier commands have completed.
@@ -56,7 +67,7 @@ impl Turn {
     /// Waits until all earlier commands have completed. No further command starts until this one completes.
     pub(super) async fn wait(&self) {
         let Some((position, turns)) = &self.0 else { return };
-        turns.has_barrier.store(true, Ordering::Relaxed);
+        turns.barriers.fetch_or(1 << position, Ordering::Relaxed);
         // No waker is needed, because the command is polled again when it reaches the front.
         let is_first = || turns.completed_count.load(Ordering::Relaxed) == *position;
         poll_fn(|_| if is_first() { Poll::Ready(()) } else { Poll::Pending }).await;
@@ -65,7 +76,8 @@ impl Turn {
 
 impl<F: Future> Default for Pipeline<F> {
     fn default() -> Self {
-        Self { in_flight: VecDeque::new(), keys: HashSet::new(), started_count: 0, turn_state: Arc::default() }
+        let (in_flight, keys, turn_state) = Default::default();
+        Self { in_flight, keys, started_count: 0, turn_state, resume_at: None }
     }
 }
 
@@ -73,7 +85,7 @@ impl<F: Future> Pipeline<F> {
     /// Returns whether a command on these keys may start now.
     pub(super) fn can_admit(&self, keys: &[Bytes]) -> bool {
         self.started_count < PIPELINE_DEPTH_MAX
-            && !self.turn_state.has_barrier.load(Ordering::Relaxed)
+            && self.turn_state.barriers.load(Ordering::Relaxed) == 0
             && !keys.iter().any(|key| self.keys.contains(key))
     }
 
@@ -99,11 +111,30 @@ impl<F: Future> Pipeline<F> {
     /// safe.
     pub(super) async fn next(&mut self) -> Option<F::Output> {
         let first = self.in_flight.front_mut()?;
+        let resume_at = *self.resume_at.get_or_insert_with(|| deadline_after(RESUME_INTERVAL));
         first.as_mut().await;
         let output = first.as_mut().take_output();
         self.in_flight.pop_front();
         self.turn_state.completed_count.fetch_add(1, Ordering::Relaxed);
+        if time_until(resume_at).is_zero() {
+            self.resume().await;
+        }
         output
+    }
+
+    /// Polls the commands once, in order, up to the first barrier. Never yields.
+    ///
+    /// After a failover, the oldest command has found the new leader, and this resends the others together. One by one,
+    /// they could take longer than their timeouts.
+    async fn resume(&mut self) {
+        let TurnState { completed_count, barriers } = &*self.turn_state;
+        for (position, command) in (completed_count.load(Ordering::Relaxed)..).zip(&mut self.in_flight) {
+            poll_immediate(unconstrained(command.as_mut())).await;
+            if barriers.load(Ordering::Relaxed) & (1 << position) != 0 {
+                break;
+            }
+        }
+        self.resume_at = None;
     }
 }
 

@@ -11,7 +11,7 @@ use leasehold_redis::{Command, Effect, Entry, HeldKey, KeyCommand, Reply, Reques
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-use super::{PIPELINE_DEPTH_MAX, Pipeline, Turn};
+use super::{PIPELINE_DEPTH_MAX, Pipeline, RESUME_INTERVAL, Turn};
 
 /// The fencing token and owner of a held lock.
 type ModelHolder = (usize, Bytes);
@@ -125,6 +125,9 @@ fn run_pipeline(commands: &[KeyCommand], depth_max: usize, rng: &mut StdRng) -> 
                 }
                 None => node.borrow_mut().apply_next(),
             }
+            if rng.random_ratio(1, 8) {
+                pipeline.resume().now_or_never().expect("should not block");
+            }
         }
         assert_eq!(pipeline.next().now_or_never(), Some(None));
     }
@@ -167,6 +170,29 @@ fn pipelined_execution_matches_sequential_execution() {
         total_overlapped += overlapped;
     }
     assert!(total_overlapped > 2_000, "only {total_overlapped} commands overlapped");
+}
+
+/// The commands stall before their first submission, as while a node registers its passwords.
+#[tokio::test(start_paused = true)]
+async fn stalled_commands_resume_together_but_never_pass_a_barrier() {
+    let started = RefCell::new(Vec::new());
+    let execute = async |position: usize, turn: Turn| {
+        tokio::time::sleep(RESUME_INTERVAL).await;
+        if position == 3 {
+            turn.wait().await;
+        }
+        started.borrow_mut().push(position);
+        tokio::time::sleep(RESUME_INTERVAL * position as u32).await;
+    };
+    let mut pipeline = Pipeline::default();
+    for position in 0..6 {
+        let turn = pipeline.next_turn();
+        pipeline.start(Vec::new(), execute(position, turn)).await;
+    }
+    for started_count in [3, 3, 4, 6] {
+        pipeline.next().await.unwrap();
+        assert_eq!(*started.borrow(), Vec::from_iter(0..started_count));
+    }
 }
 
 #[test]

@@ -6,7 +6,7 @@ use anyhow::{Context, Error, Result, ensure};
 use leasehold_client::{Client, ClientOptions, transfer_leader};
 use leasehold_platform::tls::ClusterSecret;
 use leasehold_proto::v1::StatusResponse;
-use leasehold_testkit::clients::RespConnection;
+use leasehold_testkit::clients::{RespConnection, encode_resp_command};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, dialer_from_secret, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -71,6 +71,33 @@ async fn default_tls_cluster_bootstraps_and_fails_over_at_max_round_trip() -> Re
     let after = client.lock("after").own_lease().acquire().await.with_context(|| cluster.log_tails())?;
     ensure!(after.token() > before.token());
     ensure!(client.get("before").await?.holders.len() == 1, "the lock was lost in the failover");
+    Ok(())
+}
+
+/// Resent one by one, the commands would need 64 round trips, which is longer than their timeout.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn redis_pipeline_survives_failover_in_order() -> Result<()> {
+    let options = ClusterOptions { tuning: Vec::new(), redis: true, ..ClusterOptions::default() };
+    let mut cluster = Cluster::new_unstarted(&options)?;
+    let _proxies = cluster.add_peer_latency(Duration::from_millis(100)).await?;
+    start_all(&mut cluster)?;
+    let is_healthy = |status: &StatusResponse| status.leader.is_some() && status.failures_tolerated == Some(1);
+    let leader = wait_for_status(&cluster, 1, "the cluster is healthy", is_healthy).await?.leader();
+    let mut redis = RespConnection::connect(&cluster.node(leader % 3 + 1).redis_address()).await?;
+    ensure!(redis.call(&["SET", "before", "me", "NX", "PX", "60000"]).await? == b"+OK\r\n");
+
+    cluster.node_mut(leader).kill()?;
+    let script =
+        "redis.call('set', KEYS[1], 'me', 'nx', 'px', 60000) return redis.call('leasehold.token', KEYS[1], 'me')";
+    let acquire = |n| encode_resp_command(&["EVAL", script, "1", &format!("lock:{n}")]);
+    redis.send(&(0..64).flat_map(acquire).collect::<Vec<_>>()).await?;
+    let mut tokens = Vec::new();
+    for n in 0..64 {
+        let reply = String::from_utf8(redis.read_reply().await?)?;
+        let token = reply.trim_matches([':', '\r', '\n']).parse::<u64>();
+        tokens.push(token.with_context(|| format!("command {n}: {reply}{}", cluster.log_tails()))?);
+    }
+    ensure!(tokens.is_sorted(), "{tokens:?}");
     Ok(())
 }
 
