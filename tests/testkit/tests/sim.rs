@@ -245,6 +245,13 @@ fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
     assert!(cases["answers/remove no"].as_u64() > Some(0), "{cases}");
 }
 
+/// The node that forwards the removal lags so far that it has never seen the member, and the leader's response is lost.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn removal_that_took_effect_is_not_reported_as_rejected() {
+    passing_cases("--seed 964 --once").unwrap();
+}
+
 /// In these seeds, the operator asks the node whose disk is slow. It still names the dead leader.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]

@@ -1,5 +1,6 @@
 //! Requests the removal of a node from the cluster. The leader's side is `cluster::remove`.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -9,8 +10,8 @@ use tokio::time::Instant;
 use super::{Node, RaftInstance};
 use crate::cluster::remove::RemoveOutcome;
 use crate::transport::ConnectionPurpose;
-use crate::types::NodeNumber;
 use crate::types::clock::time_until;
+use crate::types::{NodeNumber, StoredMembership};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -36,14 +37,22 @@ impl Node {
     /// and without it. With `force`, every voter that responds counts. A leader transfers its leadership first.
     pub fn remove(&self, node: NodeNumber, force: bool, deadline: Instant) -> BoxFuture<'_, Result<(), RemoveError>> {
         Box::pin(async move {
-            let (mut was_member, mut in_doubt) = (false, false);
+            let (mut was_member, mut in_doubt, mut first_index) = (false, false, None);
             loop {
-                was_member |= self.instance().has_member(node).await;
+                let latest = self.instance().latest_membership().await;
+                was_member |= latest.iter().flat_map(|it| it.membership().nodes()).any(|(id, _)| id.number() == node);
+                let first_index = *first_index.get_or_insert(log_index(latest));
                 let has_leader = self.instance().leadership.current_leader().is_some();
                 match self.instance().request_removal(node, force).await {
                     RemoveOutcome::Removed => return Ok(()),
                     // An earlier attempt removed the node, but its response was lost.
                     RemoveOutcome::UnknownNode(_) if was_member => return Ok(()),
+                    // If this node lags, it may have missed both the addition of the member and its removal.
+                    RemoveOutcome::UnknownNode(_)
+                        if in_doubt && !self.is_membership_at(first_index, deadline).await =>
+                    {
+                        return Err(RemoveError::OutcomeUnknown);
+                    }
                     RemoveOutcome::UnknownNode(reason) | RemoveOutcome::Rejected(reason) => {
                         return Err(RemoveError::Rejected(reason));
                     }
@@ -60,16 +69,22 @@ impl Node {
             }
         })
     }
+
+    /// Returns whether the cluster's current membership is known to be the one at this log index.
+    async fn is_membership_at(&self, index: Option<u64>, deadline: Instant) -> bool {
+        let is_latest = || async { index.is_some() && log_index(self.instance().latest_membership().await) == index };
+        is_latest().await && self.read_barrier(deadline).await.is_ok() && is_latest().await
+    }
+}
+
+fn log_index(membership: Option<Arc<StoredMembership>>) -> Option<u64> {
+    membership?.log_id().map(|id| id.index)
 }
 
 impl RaftInstance {
-    /// Returns whether the latest membership in this node's log has a member with this node number.
-    async fn has_member(&self, node: NodeNumber) -> bool {
-        let is_member = self.raft.with_raft_state(move |state| {
-            let membership = state.membership_state.effective().membership();
-            membership.nodes().any(|(id, _)| id.number() == node)
-        });
-        is_member.await.unwrap_or(false)
+    /// Returns the latest membership in this node's log.
+    async fn latest_membership(&self) -> Option<Arc<StoredMembership>> {
+        self.raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await.ok()
     }
 
     async fn request_removal(&self, node: NodeNumber, force: bool) -> RemoveOutcome {

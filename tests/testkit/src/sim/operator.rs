@@ -58,7 +58,7 @@ impl Operator {
                         _ => "",
                     };
                     let is_unknown = rejection.contains("has no node");
-                    if is_unknown && !in_doubt && !rejection.contains("an earlier attempt got no response") {
+                    if is_unknown && !in_doubt {
                         monitor
                             .record_violation(format!("node {node} is a member, and the cluster says that it is none"));
                     }
