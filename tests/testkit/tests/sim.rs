@@ -252,6 +252,15 @@ fn removal_that_took_effect_is_not_reported_as_rejected() {
     passing_cases("--seed 964 --once").unwrap();
 }
 
+/// The persistent fault begins 2 s after an unrelated step-down of another node, or 10 s after one of the same node.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn step_down_that_helped_does_not_lengthen_the_next_outage() {
+    for seed in [1296, 1338] {
+        passing_cases(&format!("--seed {seed} --once")).unwrap();
+    }
+}
+
 /// In these seeds, the operator asks the node whose disk is slow. It still names the dead leader.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]

@@ -53,6 +53,9 @@ const CAMPAIGN_ROUNDS_MAX: u32 = 6;
 /// A follower can do better than the leader only if its own delay is this many times shorter than the leader's stall.
 /// With equally slow disks, a commit takes up to two syncs.
 const SPEEDUP_MIN: u32 = 4;
+/// A recovered leader ignores a step-down delay of up to this many stall limits: two doublings, and a margin for a
+/// changing round trip. Ignoring longer ones would allow endless step-downs if load stalls every leader in turn.
+const WAIVED_BACKOFF_MAX: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FailoverEvent {
@@ -150,11 +153,30 @@ fn is_lease_void(leader_contact_age: Option<Duration>, limits: StallLimits) -> b
     leader_contact_age.is_some_and(|age| age >= limits.report_age)
 }
 
+/// Returns whether every follower works, and reaches every other voter.
+fn are_all_working(followers: &Voters, leader: RaftId) -> bool {
+    let voters = || followers.sets.iter().flatten();
+    voters().filter(|id| **id != leader).all(|id| {
+        let is_linked = |report: &Progress| voters().all(|peer| peer == id || report.reachable_peers.contains(peer));
+        followers.assessed.get(id).is_some_and(|it| it.is_working() && it.report.as_ref().is_none_or(is_linked))
+    })
+}
+
+/// A period in which this node leads without an interruption.
+#[derive(Debug, Default)]
+struct Tenure {
+    term: u64,
+    since: Duration,
+    /// The last log index at its start.
+    start_index: u64,
+    /// Whether all voters have been working, with that index applied. Earlier step-downs have then helped.
+    has_recovered: bool,
+}
+
 /// Times are monotonic.
 #[derive(Debug, Default)]
 struct Failover {
-    /// The term that this node leads, and since when it has done so without an interruption.
-    term_start: Option<(u64, Duration)>,
+    tenure: Option<Tenure>,
     /// The time of the last step-down, and how long a stall must last before the next one.
     last_step_down: Option<(Duration, Duration)>,
     /// For how many samples the other voters could have served during the current stall of the disk.
@@ -167,14 +189,21 @@ struct Failover {
 
 impl Failover {
     fn decide(&mut self, event: FailoverEvent, view: &FailoverView<'_>) -> Option<FailoverAction> {
-        let started = |term| self.term_start.filter(|(led, _)| *led == term).unwrap_or((term, view.now));
-        self.term_start = view.led_term.map(started);
-        if let Some((_, since)) = self.term_start {
-            let led_for = view.now.saturating_sub(since);
-            let action = view.may_step_down.then(|| self.step_down(view, led_for)).flatten();
-            let action = action.or_else(|| self.transfer(view, led_for))?;
-            self.term_start = None;
-            return Some(action);
+        let previous = self.tenure.take().filter(|tenure| Some(tenure.term) == view.led_term);
+        if let Some(term) = view.led_term {
+            let (since, start_index) = (view.now, view.last_log_index);
+            let mut tenure = previous.unwrap_or(Tenure { term, since, start_index, has_recovered: false });
+            tenure.has_recovered = tenure.has_recovered
+                || view.own.durable_index >= tenure.start_index
+                    && view.own.log_stall.is_zero()
+                    && view.own.disk_stall.is_zero()
+                    && Assessment::new(view.own.clone().into(), Baseline::new(0, view.limits)).is_working()
+                    && are_all_working(&view.assess_peers(view.limits.failed), view.id);
+            let led_for = view.now.saturating_sub(tenure.since);
+            let action = view.may_step_down.then(|| self.step_down(view, led_for, tenure.has_recovered)).flatten();
+            let action = action.or_else(|| self.transfer(view, led_for));
+            self.tenure = action.is_none().then_some(tenure);
+            return action;
         }
         let leader = view.leader.filter(|leader| *leader != view.id)?;
         let silence = view.leader_contact_age.unwrap_or_default().min(view.now.saturating_sub(self.last_probe_at));
@@ -214,16 +243,18 @@ impl Failover {
         SAMPLE_INTERVAL * self.dispensable_samples >= view.limits.fatal
     }
 
-    /// Returns how long a stall must last before any leader steps down, because this node has just done so. If none has
-    /// needed to soon after that delay, the step-down has helped.
+    /// Returns how long a stall must last before the next step-down, because this node has just stepped down. If no
+    /// leader has needed to soon after that delay, the step-down has helped. See also [`WAIVED_BACKOFF_MAX`].
     fn step_down_delay(&self, view: &FailoverView<'_>) -> Duration {
         let is_recent = |(at, delay): &(Duration, Duration)| view.now < *at + *delay + 2 * view.limits.sustained;
         self.last_step_down.filter(is_recent).map_or(Duration::ZERO, |(_, delay)| delay)
     }
 
-    fn step_down(&mut self, view: &FailoverView<'_>, led_for: Duration) -> Option<FailoverAction> {
+    fn step_down(&mut self, view: &FailoverView<'_>, led_for: Duration, has_recovered: bool) -> Option<FailoverAction> {
         let delays = view.peers.values().filter_map(|peer| Some(peer.report.as_ref()?.step_down_delay));
-        let delay = delays.fold(self.step_down_delay(view), Duration::max).max(view.limits.failed);
+        let backoff = delays.fold(self.step_down_delay(view), Duration::max).max(view.limits.failed);
+        let is_waived = has_recovered && backoff <= view.limits.failed * WAIVED_BACKOFF_MAX;
+        let delay = if is_waived { view.limits.failed } else { backoff };
         let others = view.assess_peers(delay);
         let symptoms = [
             (Symptom::Unreachable, unreachable_time(&others), delay),
@@ -237,7 +268,7 @@ impl Failover {
             stall >= *limit && others.spare(|_, voter| voter.delay <= stall / SPEEDUP_MIN).is_some()
         })?;
         self.step_downs.record_use(view.now);
-        self.last_step_down = Some((view.now, (delay * 2).min(DELAY_MAX)));
+        self.last_step_down = Some((view.now, (backoff * 2).min(DELAY_MAX)));
         Some(FailoverAction::StepDown(symptom))
     }
 

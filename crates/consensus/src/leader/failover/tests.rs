@@ -84,7 +84,7 @@ fn view<'a>(links: &'a Links, size: u64, id: u64, reports: &[Report]) -> Failove
 
 /// Returns the state of a node that has been in its role for a long time.
 fn settled(view: &FailoverView<'_>) -> Failover {
-    Failover { term_start: view.led_term.map(|term| (term, Duration::ZERO)), ..Failover::default() }
+    Failover { tenure: view.led_term.map(|term| Tenure { term, ..Tenure::default() }), ..Failover::default() }
 }
 
 #[test]
@@ -157,6 +157,42 @@ fn step_down_that_helped_does_not_delay_the_next() {
         view.now = start + ms(elapsed);
         assert_eq!(failover.step_down_delay(&view), ms(delay));
     }
+}
+
+/// Found by simulation seed 1296.
+#[test]
+fn predecessor_delays_no_step_down_once_the_cluster_has_fully_recovered() {
+    let links = Links::default();
+    for (before, last_log_index, steps_down) in [
+        (&[][..], 9, true),
+        (&[], 10, false),
+        (&[Log(1, 100)], 9, false),
+        (&[Disk(1, 100)], 9, false),
+        (&[LastSync(1, 6_000)], 9, false),
+        (&[Lagging(3, 0)], 9, false),
+        (&[Missing(3)], 9, false),
+        (&[Cut(3, 1)], 9, false),
+    ] {
+        let mut failover = Failover::default();
+        let elected = FailoverView { last_log_index, now: ms(90_000), ..view(&links, 3, 1, before) };
+        assert_eq!(failover.decide(Tick, &elected), None);
+        let stalled = view(&links, 3, 1, &[SteppedDown(2, 3_000), Log(1, 1_500)]);
+        assert_eq!(failover.decide(Tick, &stalled).is_some(), steps_down, "{before:?}, {last_log_index}");
+    }
+}
+
+#[test]
+fn step_downs_slow_down_even_if_every_leader_recovers_first() {
+    let (links, mut delay, mut stalls) = (Links::default(), 0, Vec::new());
+    for _ in 0..5 {
+        let mut failover = Failover::default();
+        let view_at =
+            |stall| FailoverView { now: ms(stall), ..view(&links, 3, 1, &[SteppedDown(2, delay), Log(1, stall)]) };
+        let stall = (0..60_000).step_by(100).find(|stall| failover.decide(Tick, &view_at(*stall)).is_some()).unwrap();
+        delay = failover.step_down_delay(&view_at(stall)).as_millis().try_into().unwrap();
+        stalls.push(stall);
+    }
+    assert_eq!(stalls, [1_500, 1_500, 1_500, 12_000, 24_000]);
 }
 
 /// The followers have every committed entry, but the leader has a backlog from earlier terms.
