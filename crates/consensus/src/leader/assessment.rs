@@ -70,8 +70,8 @@ impl Assessment {
             let problems = rules.into_iter().filter_map(|(problem, applies)| applies.then_some(problem)).collect();
             return Self { delay: never, problems, report: None };
         };
-        let is_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
-        let hung_after = if is_slow { limits.sustained } else { limits.failed };
+        let was_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
+        let hung_after = if was_slow { limits.sustained } else { limits.failed };
         let longest_sync = report.disk_stall.max(report.last_sync);
         // A new leader would restart a catch-up that advances. It could only improve on one that is stuck.
         let is_advancing = report.append_age.is_some_and(|age| age < catch_up_timeout);
@@ -80,7 +80,7 @@ impl Assessment {
             (Problem::Stopping, report.is_stopping, never),
             (Problem::Approved, evidence.is_approved, now),
             (Problem::HungDisk, longest_sync >= hung_after, now),
-            (Problem::SlowDisk, is_slow || (limits.slow_sync..limits.failed).contains(&longest_sync), now),
+            (Problem::SlowDisk, (limits.slow_sync..hung_after).contains(&longest_sync), now),
             (Problem::FullDisk, report.lacks_disk_space, now),
             (Problem::NoDescriptors, report.lacks_descriptors, limits.sustained),
             (Problem::Starved, report.lacks_cpu, limits.failed),
@@ -144,6 +144,13 @@ impl Voters {
         let voters = evidence.into_iter().filter(|(id, _)| sets.iter().any(|voters| voters.contains(id)));
         let assessed = voters.map(|(id, evidence)| (id, Assessment::new(evidence, baseline))).collect();
         Self { sets, assessed }
+    }
+
+    /// Returns whether every voter works, and reaches every other one.
+    pub(crate) fn are_all_working(&self) -> bool {
+        self.sets.iter().flatten().all(|id| {
+            self.assessed.get(id).is_some_and(Assessment::is_working) && self.unlinked_peers(*id).next().is_none()
+        })
     }
 
     /// Returns whether the included voters are a quorum, whatever their links.

@@ -82,7 +82,8 @@ fn log_index(membership: Option<Arc<StoredMembership>>) -> Option<u64> {
 }
 
 impl RaftInstance {
-    /// Returns the latest membership in this node's log.
+    /// Returns the latest membership in this node's log. Unlike `membership::latest`, it cannot be older than an entry
+    /// that has been applied.
     async fn latest_membership(&self) -> Option<Arc<StoredMembership>> {
         self.raft.with_raft_state(|state| Arc::clone(state.membership_state.effective())).await.ok()
     }

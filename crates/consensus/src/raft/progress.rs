@@ -34,7 +34,8 @@ pub(crate) struct Progress {
     pub(crate) reachable_peers: BTreeSet<RaftId>,
     /// Whether the node has recently stepped down, and therefore avoids becoming the leader.
     pub(crate) is_backing_off: bool,
-    /// If the node has just stepped down, how long a stall must last before the next leader does so too.
+    /// If the node has just stepped down, how long a stall must last before the next leader does so too. A leader
+    /// under which the cluster has fully recovered may ignore this (RULES.md, M122).
     pub(crate) step_down_delay: Duration,
     /// Whether the process keeps pausing for so long that it could not hold a quorum together.
     pub(crate) lacks_cpu: bool,

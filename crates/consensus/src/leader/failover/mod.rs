@@ -55,7 +55,7 @@ const CAMPAIGN_ROUNDS_MAX: u32 = 6;
 const SPEEDUP_MIN: u32 = 4;
 /// A recovered leader ignores a step-down delay of up to this many stall limits: two doublings, and a margin for a
 /// changing round trip. Ignoring longer ones would allow endless step-downs if load stalls every leader in turn.
-const WAIVED_BACKOFF_MAX: u32 = 6;
+const WAIVED_DELAY_MAX: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FailoverEvent {
@@ -138,6 +138,13 @@ impl FailoverView<'_> {
         let baseline = Baseline { index, catch_up_timeout, limits: self.limits };
         Voters::assess(self.voter_sets.clone(), self.peers.clone(), baseline)
     }
+
+    /// Assesses the voters, including this node.
+    fn assess_all(&self) -> Voters {
+        let mut voters = self.assess_peers(self.limits.failed);
+        voters.assessed.insert(self.id, Assessment::new(self.own.clone().into(), Baseline::new(0, self.limits)));
+        voters
+    }
 }
 
 /// Returns for how long a quorum of the followers has received no response from the leader.
@@ -153,15 +160,6 @@ fn is_lease_void(leader_contact_age: Option<Duration>, limits: StallLimits) -> b
     leader_contact_age.is_some_and(|age| age >= limits.report_age)
 }
 
-/// Returns whether every follower works, and reaches every other voter.
-fn are_all_working(followers: &Voters, leader: RaftId) -> bool {
-    let voters = || followers.sets.iter().flatten();
-    voters().filter(|id| **id != leader).all(|id| {
-        let is_linked = |report: &Progress| voters().all(|peer| peer == id || report.reachable_peers.contains(peer));
-        followers.assessed.get(id).is_some_and(|it| it.is_working() && it.report.as_ref().is_none_or(is_linked))
-    })
-}
-
 /// A period in which this node leads without an interruption.
 #[derive(Debug, Default)]
 struct Tenure {
@@ -171,6 +169,14 @@ struct Tenure {
     start_index: u64,
     /// Whether all voters have been working, with that index applied. Earlier step-downs have then helped.
     has_recovered: bool,
+}
+
+impl Tenure {
+    fn record(&mut self, view: &FailoverView<'_>) {
+        let own = &view.own;
+        let is_current = own.durable_index >= self.start_index && own.log_stall.is_zero() && own.disk_stall.is_zero();
+        self.has_recovered = self.has_recovered || is_current && view.assess_all().are_all_working();
+    }
 }
 
 /// Times are monotonic.
@@ -193,12 +199,7 @@ impl Failover {
         if let Some(term) = view.led_term {
             let (since, start_index) = (view.now, view.last_log_index);
             let mut tenure = previous.unwrap_or(Tenure { term, since, start_index, has_recovered: false });
-            tenure.has_recovered = tenure.has_recovered
-                || view.own.durable_index >= tenure.start_index
-                    && view.own.log_stall.is_zero()
-                    && view.own.disk_stall.is_zero()
-                    && Assessment::new(view.own.clone().into(), Baseline::new(0, view.limits)).is_working()
-                    && are_all_working(&view.assess_peers(view.limits.failed), view.id);
+            tenure.record(view);
             let led_for = view.now.saturating_sub(tenure.since);
             let action = view.may_step_down.then(|| self.step_down(view, led_for, tenure.has_recovered)).flatten();
             let action = action.or_else(|| self.transfer(view, led_for));
@@ -244,7 +245,7 @@ impl Failover {
     }
 
     /// Returns how long a stall must last before the next step-down, because this node has just stepped down. If no
-    /// leader has needed to soon after that delay, the step-down has helped. See also [`WAIVED_BACKOFF_MAX`].
+    /// leader has needed to soon after that delay, the step-down has helped. See also [`WAIVED_DELAY_MAX`].
     fn step_down_delay(&self, view: &FailoverView<'_>) -> Duration {
         let is_recent = |(at, delay): &(Duration, Duration)| view.now < *at + *delay + 2 * view.limits.sustained;
         self.last_step_down.filter(is_recent).map_or(Duration::ZERO, |(_, delay)| delay)
@@ -252,9 +253,9 @@ impl Failover {
 
     fn step_down(&mut self, view: &FailoverView<'_>, led_for: Duration, has_recovered: bool) -> Option<FailoverAction> {
         let delays = view.peers.values().filter_map(|peer| Some(peer.report.as_ref()?.step_down_delay));
-        let backoff = delays.fold(self.step_down_delay(view), Duration::max).max(view.limits.failed);
-        let is_waived = has_recovered && backoff <= view.limits.failed * WAIVED_BACKOFF_MAX;
-        let delay = if is_waived { view.limits.failed } else { backoff };
+        let doubled = delays.fold(self.step_down_delay(view), Duration::max).max(view.limits.failed);
+        let is_waived = has_recovered && doubled <= view.limits.failed * WAIVED_DELAY_MAX;
+        let delay = if is_waived { view.limits.failed } else { doubled };
         let others = view.assess_peers(delay);
         let symptoms = [
             (Symptom::Unreachable, unreachable_time(&others), delay),
@@ -268,7 +269,7 @@ impl Failover {
             stall >= *limit && others.spare(|_, voter| voter.delay <= stall / SPEEDUP_MIN).is_some()
         })?;
         self.step_downs.record_use(view.now);
-        self.last_step_down = Some((view.now, (backoff * 2).min(DELAY_MAX)));
+        self.last_step_down = Some((view.now, (doubled * 2).min(DELAY_MAX)));
         Some(FailoverAction::StepDown(symptom))
     }
 
