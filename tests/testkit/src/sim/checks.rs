@@ -110,6 +110,11 @@ impl SimRun<'_> {
             fault.end = fault.end.map(|end| injected.outage_end(fault.begin, end, next_begin, round_trip_ms));
             next_begin = Some(fault.begin);
         }
+        for mut kill in self.membership.iter().flat_map(|driver| driver.leader_kills.clone()) {
+            let injected = InjectedFault { fault: SimFault::Kill, role: TargetRole::Leader };
+            kill.end = kill.end.map(|end| injected.outage_end(kill.begin, end, None, round_trip_ms));
+            history.faults.push(kill);
+        }
         // Replaying a log must produce the same states that the running nodes had.
         for log in &node_logs {
             for entry in log.committed_entries() {

@@ -35,7 +35,7 @@ use crate::checker::FinalNodeState;
 use crate::history::Recorder;
 use crate::workload::{WireRecorder, WorkloadOptions};
 
-const STEP_DURATION: Duration = Duration::from_millis(1);
+pub(super) const STEP_DURATION: Duration = Duration::from_millis(1);
 /// Buffer capacity of a simulated TCP stream. Large enough that no stream fills up, because turmoil applies no
 /// backpressure.
 const TCP_CAPACITY: usize = 1 << 20;

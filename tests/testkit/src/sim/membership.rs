@@ -8,9 +8,11 @@ use rand::{Rng, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::disk::CrashKind;
-use super::environment::SimEnv;
+use super::environment::{STEP_DURATION, SimEnv};
 use super::operator::{Operator, OperatorCommand};
 use super::topology::initial_node_count;
+use crate::clock::Moment;
+use crate::history::FaultRecord;
 
 /// Steps between the end of one change and the start of the next.
 const CHANGE_INTERVAL_STEPS: std::ops::Range<u64> = 100..1_500;
@@ -43,6 +45,8 @@ pub(super) struct MembershipDriver {
     change_counts: BTreeMap<MembershipChange, u64>,
     /// Whether a majority has been ready, so that wiping one node cannot lose the bootstrap entry.
     is_bootstrapped: bool,
+    /// The changes that began by killing the leader. They interrupt the service like a fault.
+    pub(super) leader_kills: Vec<FaultRecord>,
 }
 
 impl MembershipDriver {
@@ -51,8 +55,8 @@ impl MembershipDriver {
         let next_change_step = random.random_range(CHANGE_INTERVAL_STEPS);
         let operator = Operator::default();
         env.add_operator(&operator, &mut random);
-        let change_counts = BTreeMap::new();
-        Self { random, operator, next_change_step, current_change: None, change_counts, is_bootstrapped: false }
+        let (change_counts, leader_kills, is_bootstrapped) = Default::default();
+        Self { random, operator, next_change_step, current_change: None, change_counts, is_bootstrapped, leader_kills }
     }
 
     /// Returns the number of changes made, by kind.
@@ -108,7 +112,7 @@ impl MembershipDriver {
         let extra_node = initial_node_count() + 1;
         let (change, node) = match self.random.random_range(0..4) {
             0 => {
-                env.crash_node(node, CrashKind::ProcessKill, step + self.random.random_range(DOWNTIME_STEPS));
+                self.kill(env, node, step);
                 env.wipe_node(node);
                 (MembershipChange::Rejoined, node)
             }
@@ -123,7 +127,7 @@ impl MembershipDriver {
             }
             2 if wiped.is_some() => {
                 let node = wiped.unwrap_or(node);
-                env.crash_node(node, CrashKind::ProcessKill, step + self.random.random_range(DOWNTIME_STEPS));
+                self.kill(env, node, step);
                 env.swap_with_wiped_data(node);
                 env.monitor.expect_exit(node);
                 (MembershipChange::StaleDataRejected, node)
@@ -135,5 +139,16 @@ impl MembershipDriver {
         };
         env.monitor.log(format_args!("members: {change:?} begins, node {node}"));
         self.current_change = Some((change, node));
+    }
+
+    fn kill(&mut self, env: &mut SimEnv<'_>, node: u64, step: u64) {
+        let down_steps = self.random.random_range(DOWNTIME_STEPS);
+        if env.monitor.leaders().contains(&node) {
+            env.monitor.record_cases("membership changes/killed leaders", 1);
+            let begin = Moment::now();
+            let end = Some(begin.plus_ms(down_steps * STEP_DURATION.as_millis() as u64));
+            self.leader_kills.push(FaultRecord { description: "kill".to_owned(), node: Some(node), begin, end });
+        }
+        env.crash_node(node, CrashKind::ProcessKill, step + down_steps);
     }
 }
