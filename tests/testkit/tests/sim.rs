@@ -261,6 +261,24 @@ fn step_down_that_helped_does_not_lengthen_the_next_outage() {
     }
 }
 
+/// The leader loses large packets, and so most of its followers' reports. Only the two lagging followers miss its
+/// appends for long enough to campaign, and they cannot win.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn follower_with_the_longest_log_replaces_a_leader_that_misses_the_reports() {
+    let cases = passing_cases("--seed 744 --once").unwrap();
+    assert_eq!(cases["persistent faults/mtu-black-hole:leader"], 1, "{cases}");
+    assert_eq!(cases["lagging followers/few-entries"], 2, "{cases}");
+}
+
+/// The leader is wiped and restarts before a follower's probe detects its exit. A restart of all nodes interrupts the election.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn wiping_the_leader_counts_as_an_outage() {
+    let cases = passing_cases("--seed 772 --once").unwrap();
+    assert_eq!(cases["membership changes/killed leaders"], 1, "{cases}");
+}
+
 /// In these seeds, the operator asks the node whose disk is slow. It still names the dead leader.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]

@@ -375,6 +375,9 @@ impl Peer for PeerService {
         self.integrity.check_vote(&vote)?;
         let response = async {
             self.failover.revoke_void_lease().await;
+            if pre_vote && vote.last_log_id < self.log.vote_and_last_id().1 {
+                self.failover.notify_candidate_lags();
+            }
             if pre_vote && self.failover.rejects_pre_vote(vote.vote.leader_id.node_id) {
                 return Ok(VoteResponse::new(own_vote, self.log.vote_and_last_id().1, false));
             }

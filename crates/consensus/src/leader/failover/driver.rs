@@ -30,6 +30,7 @@ pub(crate) struct FailoverDriver {
     stalls: Arc<StallMonitor>,
     stream_broken: Notify,
     leader_alone: Notify,
+    candidate_lags: Notify,
     /// The vote of the last leader that exited or stepped down.
     leader_gone: watch::Sender<Option<Vote>>,
     revoked_lease: RevokedLease,
@@ -45,6 +46,7 @@ impl FailoverDriver {
             stalls,
             stream_broken,
             leader_alone,
+            candidate_lags: Notify::new(),
             leader_gone,
             revoked_lease,
             are_step_downs_disabled,
@@ -57,6 +59,10 @@ impl FailoverDriver {
 
     pub(crate) fn notify_leader_alone(&self) {
         self.leader_alone.notify_waiters();
+    }
+
+    pub(crate) fn notify_candidate_lags(&self) {
+        self.candidate_lags.notify_waiters();
     }
 
     /// Must be called before a vote request is handled. A leader that does not respond to this node has no claim to its
@@ -117,6 +123,7 @@ impl FailoverDriver {
                 Ok(()) = leader_gone.changed() => FailoverEvent::LeaderGone,
                 () = self.stream_broken.notified(), if is_idle => FailoverEvent::StreamBroken,
                 () = self.leader_alone.notified(), if may_campaign => FailoverEvent::LeaderAlone,
+                () = self.candidate_lags.notified(), if may_campaign => FailoverEvent::CandidateLags,
                 _ = ticks.tick() => {
                     self.stalls.sample(forwarder.acknowledged_index());
                     FailoverEvent::Tick
@@ -131,7 +138,7 @@ impl FailoverDriver {
             network.vote_pacing.update(view.write_times(), view.voter_sets.first().map_or(0, BTreeSet::len));
             let is_due = match event {
                 FailoverEvent::LeaderGone => *leader_gone.borrow() == Some(vote),
-                FailoverEvent::LeaderAlone => may_campaign,
+                FailoverEvent::LeaderAlone | FailoverEvent::CandidateLags => may_campaign,
                 FailoverEvent::Tick | FailoverEvent::StreamBroken => is_idle,
             };
             if is_due && let Some(action) = failover.decide(event, &view) {

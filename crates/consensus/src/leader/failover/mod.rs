@@ -5,7 +5,8 @@
 //! - **The leader's process has exited.** A follower probes the leader's port when its stream breaks, and after missed
 //!   heartbeats, because a new leader may exit before it opens a stream. A refused connection proves the exit.
 //! - **The leader cannot serve, although its heartbeats arrive.** The responses to those heartbeats carry the
-//!   followers' progress, so the leader itself decides to step down. No single follower can depose it.
+//!   followers' progress, so the leader itself decides to step down. No single follower can depose it. If the leader
+//!   misses those responses, a follower that cannot reach it campaigns in place of a candidate with a shorter log.
 //! - **Another voter has a higher `leader-priority`.** Priorities do not affect elections, so they do not slow down a
 //!   failover. The elected leader transfers leadership afterward.
 //!
@@ -23,7 +24,7 @@ use std::fmt;
 use std::time::Duration;
 
 use self::backoff::{DELAY_MAX, LeadershipBackoff};
-use crate::leader::assessment::{Assessment, Baseline, Voters};
+use crate::leader::assessment::{Assessment, Baseline, Problem, Voters};
 use crate::leader::health::{DISK_REMEDY, LINK_REMEDY};
 use crate::leader::stalls::SAMPLE_INTERVAL;
 use crate::raft::progress::{Evidence, Progress, StallLimits};
@@ -66,6 +67,8 @@ enum FailoverEvent {
     LeaderGone,
     /// A leader without a quorum has sent an append. That renews its lease, but does not count as contact.
     LeaderAlone,
+    /// A node whose log is shorter than this node's has sent a pre-vote request.
+    CandidateLags,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -160,6 +163,18 @@ fn is_lease_void(leader_contact_age: Option<Duration>, limits: StallLimits) -> b
     leader_contact_age.is_some_and(|age| age >= limits.report_age)
 }
 
+/// Returns whether this follower should campaign in place of a candidate that it must reject. The appends of a leader
+/// that it cannot reach would otherwise reset its election timeout, and only nodes that cannot win would ever campaign.
+fn should_replace_candidate(view: &FailoverView<'_>) -> bool {
+    let voters = view.assess_all();
+    let unlinked: BTreeSet<_> = voters.unlinked_peers(view.id).collect();
+    let only_lags =
+        |voter: &Assessment| voter.problems.iter().all(|it| matches!(it, Problem::Lagging | Problem::SlowApply));
+    view.own.leader_stall >= view.limits.failed
+        && voters.assessed[&view.id].is_working()
+        && voters.has_quorum(|id, voter| !unlinked.contains(&id) && only_lags(voter))
+}
+
 /// A period in which this node leads without an interruption.
 #[derive(Debug, Default)]
 struct Tenure {
@@ -214,6 +229,11 @@ impl Failover {
                 let is_void = is_lease_void(view.leader_contact_age, view.limits);
                 return is_void.then(|| FailoverAction::Campaign(self.campaign_times(view, leader)));
             }
+            FailoverEvent::CandidateLags => {
+                // One turn is enough: the candidate keeps asking, and the reason is checked again each time.
+                let turn = || self.campaign_times(view, leader).into_iter().take(CAMPAIGN_OFFSETS.len()).collect();
+                return should_replace_candidate(view).then(|| FailoverAction::Campaign(turn()));
+            }
             FailoverEvent::StreamBroken => PROBES_MAX,
             FailoverEvent::Tick if silence >= view.heartbeat.mul_f64(MISSED_HEARTBEATS_MAX) => 1,
             FailoverEvent::Tick => return None,
@@ -226,10 +246,12 @@ impl Failover {
         self.step_downs.is_active(view.now)
     }
 
-    /// A node that is backing off campaigns only after the others have had time to win.
+    /// A node that is backing off campaigns only after the others have had time to win. A leader that does not respond
+    /// gets twice that time, because it may still step down.
     fn may_campaign(&self, view: &FailoverView<'_>) -> bool {
         self.last_step_down.filter(|_| self.is_backing_off(view)).is_none_or(|(at, _)| {
-            view.leader_contact_age.unwrap_or(Duration::MAX).min(view.now.saturating_sub(at)) >= view.limits.failed
+            let without_leader = view.leader_contact_age.unwrap_or(Duration::MAX).max(view.own.leader_stall / 2);
+            without_leader.min(view.now.saturating_sub(at)) >= view.limits.failed
         })
     }
 

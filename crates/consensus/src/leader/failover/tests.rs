@@ -1,5 +1,5 @@
 use super::FailoverAction::{Campaign, ProbeLeader, StepDown, TransferTo};
-use super::FailoverEvent::{LeaderAlone, LeaderGone, StreamBroken, Tick};
+use super::FailoverEvent::{CandidateLags, LeaderAlone, LeaderGone, StreamBroken, Tick};
 use super::Symptom::{HungDisk, StalledLog, Unreachable};
 use super::*;
 use crate::transport::links::ProbeReport;
@@ -172,6 +172,7 @@ fn predecessor_delays_no_step_down_once_the_cluster_has_fully_recovered() {
         (&[Lagging(3, 0)], 9, false),
         (&[Missing(3)], 9, false),
         (&[Cut(3, 1)], 9, false),
+        (&[Cut(1, 3)], 9, false),
     ] {
         let mut failover = Failover::default();
         let elected = FailoverView { last_log_index, now: ms(90_000), ..view(&links, 3, 1, before) };
@@ -241,6 +242,31 @@ fn follower_campaigns_against_leader_that_stays_without_quorum() {
     for (contact_age, campaigns) in [(None, false), (Some(300), false), (Some(400), true)] {
         let view = FailoverView { leader_contact_age: contact_age.map(ms), ..view(&links, 3, 2, &[]) };
         assert_eq!(matches!(Failover::default().decide(LeaderAlone, &view), Some(Campaign(_))), campaigns);
+    }
+}
+
+#[test]
+fn follower_replaces_lagging_candidate_only_if_majority_works_and_leader_does_not_respond() {
+    let table: &[(&str, &[Report], bool, usize)] = &[
+        ("the leader does not respond", &[Leader(2, 1_500), Lagging(3, 0), Lagging(4, 0), Missing(5)], false, 2),
+        ("the leader responds", &[Leader(2, 1_400)], false, 0),
+        ("its own disk hangs", &[Leader(2, 1_500), Disk(2, 1_500)], false, 0),
+        ("a needed follower's disk is slow", &[Leader(2, 1_500), LastSync(3, 1_500), Missing(5)], false, 0),
+        ("it reaches only one follower", &[Leader(2, 1_500), Cut(2, 3), Missing(5)], false, 0),
+        ("only one follower reaches it", &[Leader(2, 1_500), Cut(3, 2), Cut(4, 2)], false, 0),
+        ("it is backing off", &[Leader(2, 2_900)], true, 0),
+        ("no other node has won", &[Leader(2, 3_000)], true, 2),
+    ];
+    let links = Links::default();
+    for (name, reports, has_stepped_down, expected) in table {
+        let (view, mut failover) = (view(&links, 5, 2, &[reports, &[Cut(2, 1)][..]].concat()), Failover::default());
+        if *has_stepped_down {
+            let at = view.now - ms(4_000);
+            failover.step_downs.record_use(at);
+            failover.last_step_down = Some((at, ms(3_000)));
+        }
+        let pre_votes = if let Some(Campaign(times)) = failover.decide(CandidateLags, &view) { times.len() } else { 0 };
+        assert_eq!(pre_votes, *expected, "{name}");
     }
 }
 
