@@ -116,9 +116,13 @@ impl Proposal {
     /// queued: a process may exit right after it has sent one, and its lock would then stay held for the whole TTL.
     /// Nobody retries such a command, so a change of leader can still lose it.
     pub(crate) fn is_abandoned(&self) -> bool {
-        self.reply.is_closed()
-            && !codec::decode_command(&self.command)
-                .is_ok_and(|command| matches!(command.operation, Operation::Release(_) | Operation::EndHold(_)))
+        self.reply.is_closed() && !self.is_release()
+    }
+
+    #[cold]
+    fn is_release(&self) -> bool {
+        codec::decode_command(&self.command)
+            .is_ok_and(|command| matches!(command.operation, Operation::Release(_) | Operation::EndHold(_)))
     }
 }
 

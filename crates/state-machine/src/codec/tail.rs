@@ -31,6 +31,7 @@ pub(crate) trait Tail {
 macro_rules! tail {
     ($type:ty { $(..$nested:ident,)? $($tag:literal => $field:ident since $level:expr,)* }) => {
         impl $crate::codec::tail::Tail for $type {
+            #[inline]
             fn write_tail(&self, _out: &mut Vec<u8>) {
                 const { assert!($crate::codec::tail::are_ascending(&[$($tag),*]), "tags must ascend from 1") };
                 $($crate::codec::tail::Tail::write_tail(&self.$nested, _out);)?
@@ -107,6 +108,7 @@ pub(crate) fn is_default<T: Default + PartialEq>(field: &T) -> bool {
     *field == T::default()
 }
 
+#[inline]
 pub(crate) fn write_field<T: Default + PartialEq + Serialize>(out: &mut Vec<u8>, tag: u8, field: &T) {
     if !is_default(field) {
         value::encode_into(out, &(tag, field));
