@@ -271,7 +271,8 @@ fn follower_with_the_longest_log_replaces_a_leader_that_misses_the_reports() {
     assert_eq!(cases["lagging followers/few-entries"], 2, "{cases}");
 }
 
-/// The leader is wiped and restarts before a follower's probe detects its exit. A restart of all nodes interrupts the election.
+/// The leader is wiped and restarts before a follower's probe detects its exit. A restart of all nodes interrupts the
+/// election.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn wiping_the_leader_counts_as_an_outage() {

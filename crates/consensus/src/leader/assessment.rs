@@ -103,6 +103,10 @@ impl Assessment {
         self.problems.is_empty()
     }
 
+    pub(crate) fn works_or_only_lags(&self) -> bool {
+        self.problems.iter().all(|problem| matches!(problem, Problem::Lagging | Problem::SlowApply))
+    }
+
     pub(crate) fn can_commit(&self) -> bool {
         self.problems.iter().all(|problem| problem.allows_commits())
     }

@@ -375,14 +375,17 @@ impl Peer for PeerService {
         self.integrity.check_vote(&vote)?;
         let response = async {
             self.failover.revoke_void_lease().await;
-            if pre_vote && vote.last_log_id < self.log.vote_and_last_id().1 {
+            if !pre_vote {
+                return self.raft.vote(vote).await.map_err(fatal_status);
+            }
+            let (_, last_log_id) = self.log.vote_and_last_id();
+            if vote.last_log_id < last_log_id {
                 self.failover.notify_candidate_lags();
             }
-            if pre_vote && self.failover.rejects_pre_vote(vote.vote.leader_id.node_id) {
-                return Ok(VoteResponse::new(own_vote, self.log.vote_and_last_id().1, false));
+            if self.failover.rejects_pre_vote(vote.vote.leader_id.node_id) {
+                return Ok(VoteResponse::new(own_vote, last_log_id, false));
             }
-            let response = if pre_vote { self.raft.pre_vote(vote).await } else { self.raft.vote(vote).await };
-            response.map_err(fatal_status)
+            self.raft.pre_vote(vote).await.map_err(fatal_status)
         };
         let response = self.run_until_stopped(response).await?;
         if response.vote_granted && !pre_vote {

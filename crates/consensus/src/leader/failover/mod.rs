@@ -24,7 +24,7 @@ use std::fmt;
 use std::time::Duration;
 
 use self::backoff::{DELAY_MAX, LeadershipBackoff};
-use crate::leader::assessment::{Assessment, Baseline, Problem, Voters};
+use crate::leader::assessment::{Assessment, Baseline, Voters};
 use crate::leader::health::{DISK_REMEDY, LINK_REMEDY};
 use crate::leader::stalls::SAMPLE_INTERVAL;
 use crate::raft::progress::{Evidence, Progress, StallLimits};
@@ -166,13 +166,13 @@ fn is_lease_void(leader_contact_age: Option<Duration>, limits: StallLimits) -> b
 /// Returns whether this follower should campaign in place of a candidate that it must reject. The appends of a leader
 /// that it cannot reach would otherwise reset its election timeout, and only nodes that cannot win would ever campaign.
 fn should_replace_candidate(view: &FailoverView<'_>) -> bool {
+    if view.own.leader_stall < view.limits.failed {
+        return false;
+    }
     let voters = view.assess_all();
     let unlinked: BTreeSet<_> = voters.unlinked_peers(view.id).collect();
-    let only_lags =
-        |voter: &Assessment| voter.problems.iter().all(|it| matches!(it, Problem::Lagging | Problem::SlowApply));
-    view.own.leader_stall >= view.limits.failed
-        && voters.assessed[&view.id].is_working()
-        && voters.has_quorum(|id, voter| !unlinked.contains(&id) && only_lags(voter))
+    voters.assessed[&view.id].is_working()
+        && voters.has_quorum(|id, voter| !unlinked.contains(&id) && voter.works_or_only_lags())
 }
 
 /// A period in which this node leads without an interruption.
