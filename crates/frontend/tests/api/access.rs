@@ -15,6 +15,7 @@ use crate::server::{
     HttpResponse, Server, acquire_request, code_and_reason, eventually, expect_granted, open_session_request,
     release_request, renew_request, request_id, round_trip, session_acquire_request, session_id, with_timeout,
 };
+use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
 /// An interceptor that adds a bearer token to each call.
 #[derive(Clone)]
@@ -229,6 +230,26 @@ async fn revocation_ends_waits_and_watches() {
     assert_eq!(server.queue_length("a"), 0);
     let session = v1::GetSessionRequest { session: session_id(1), ..Default::default() };
     assert_eq!(code_and_reason(client_with_token(&server, "lht_gone").get_session(session).await), unknown);
+}
+
+#[tokio::test]
+async fn lagging_node_denies_read_after_revocation() {
+    let nodes = ThreeNodeCluster::start(FrontendOptions::default()).await;
+    let (leader, follower) = (&nodes.leader.server, &nodes.follower.server);
+    nodes.follower.link.send_replace(LinkState::Slow);
+    // In nearly every round, the read reaches the follower before the revocation does.
+    for round in 0..5 {
+        let token = format!("lht_reader_{round}");
+        leader.grant_access("reader", &token, Role::Read, &["billing"]).await;
+        // This read ensures that the follower has applied the grant.
+        follower.get_lock("a").await;
+        let mut reader = client_with_token(follower, &token);
+        reader.get(get_request("billing", "a")).await.unwrap();
+
+        leader.change_access(ChangeAccess::Revoke { name: "reader".into() }).await;
+        let read = reader.get(get_request("billing", "a")).await;
+        assert_eq!(code_and_reason(read), expected_error(Code::Unauthenticated, "TOKEN_UNKNOWN"), "round {round}");
+    }
 }
 
 #[tokio::test]
