@@ -2,8 +2,7 @@
 
 use serde_json::json;
 
-use crate::serve::http_get;
-use crate::support::{Cluster, eventually, leasehold, run, sorted_keys};
+use crate::support::{Cluster, eventually, http_get, leasehold, run, sorted_keys};
 
 #[test]
 fn cluster_status_lists_leader_and_nodes() {

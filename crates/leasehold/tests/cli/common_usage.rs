@@ -6,7 +6,7 @@ use std::process::Command;
 
 use rustix::process::Signal;
 
-use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, run};
+use crate::support::{BackgroundProcess, Cluster, eventually, free_address, leasehold, run};
 
 #[test]
 fn lock_forwards_reload_signals_to_command() {
@@ -124,7 +124,7 @@ fn list_status_and_unlock_aliases_work() {
 
 #[test]
 fn connection_refused_error_names_endpoint_and_its_source() {
-    let closed_address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let closed_address = free_address();
     let by_flag = run(leasehold().args(["get", "a", "--endpoints", &closed_address]));
     let by_variable = run(leasehold().args(["cluster", "status"]).env("LEASEHOLD_ENDPOINTS", &closed_address));
     for (run, word) in [(by_flag, "--endpoints"), (by_variable, "from LEASEHOLD_ENDPOINTS")] {

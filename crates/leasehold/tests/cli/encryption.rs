@@ -8,8 +8,7 @@ use leasehold_platform::descriptors;
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use tempfile::NamedTempFile;
 
-use crate::serve::http_get;
-use crate::support::{Cluster, eventually, eventually_with_message, leasehold, run};
+use crate::support::{Cluster, eventually, eventually_with_message, http_get, leasehold, run};
 
 /// Returns a temporary file that contains a new secret, and its path.
 fn generate_secret_file() -> (NamedTempFile, String) {

@@ -1,13 +1,13 @@
 //! Tests for `leasehold redis`, and for the rejected Redis commands in `cluster status`.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::bundle::unpack_bundle;
-use crate::support::{Cluster, assert_fails, eventually, leasehold, run};
+use crate::support::{Cluster, assert_fails, eventually, free_address, leasehold, run};
 
 #[test]
 fn databases_are_mapped_listed_unmapped_and_audited() {
@@ -56,7 +56,7 @@ fn mapping_requires_format_level_5() {
 
 /// Opens the Redis port of a node, and sends it a `DEL` that its policy rejects, twice.
 fn cause_rejections(cluster: &mut Cluster, node: usize) {
-    let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let address = free_address();
     cluster.restart_node(node, &["--redis-listen", &address]);
     let mut connection = BufReader::new(TcpStream::connect(address).unwrap());
     let mut call = |command: &str| {

@@ -2,22 +2,20 @@
 //! under load.
 
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
 use serde_json::json;
 
 use crate::certificates::CertificateAuthority;
-use crate::support::{BackgroundProcess, Cluster, RunOutput, assert_fails, eventually, report_skipped, run};
+use crate::support::{
+    BackgroundProcess, Cluster, RunOutput, assert_fails, eventually, free_address, report_skipped, run,
+};
 
 const REDISSON_UNLOCK: &str = "local done = redis.call('get', KEYS[2]) if done then return tonumber(done) end
     redis.call('hincrby', KEYS[1], ARGV[1], -1) redis.call('pexpire', KEYS[1], 600000)
     redis.call('set', KEYS[2], 0, 'px', 60000) return 0";
-
-pub(crate) fn free_address() -> String {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string()
-}
 
 pub(crate) fn port(address: &str) -> &str {
     address.rsplit_once(':').unwrap().1

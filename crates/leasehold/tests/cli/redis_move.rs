@@ -4,8 +4,8 @@
 use std::process::Command;
 
 use crate::certificates::CertificateAuthority;
-use crate::redis_copy::{KilledOnDrop, Pair, assert_problems, free_address, port, redis_cli, start_redis};
-use crate::support::{BackgroundProcess, Cluster, RunOutput, assert_fails, eventually, run};
+use crate::redis_copy::{KilledOnDrop, Pair, assert_problems, port, redis_cli, start_redis};
+use crate::support::{BackgroundProcess, Cluster, RunOutput, assert_fails, eventually, free_address, run};
 
 const NODE_CONFIG: &str = "[[redis.passwords]]\nuser = 'locks'\npassword = 'sesame'\n\
                            [[redis.passwords]]\nuser = 'other'\npassword = 'sesame'\n";
@@ -290,7 +290,8 @@ fn restored_namespace_stays_closed_until_an_operator_opens_it() {
         let flags = ["--restore", &backup, "--holders-stopped", "--config", &config, "--redis-listen", &node_address];
         (it.pair.cluster, it.pair.node_address) = (Cluster::start_with_flags(&flags), node_address.clone());
         it.pair.write_file("counters", "fence:a\n");
-        assert!(it.node("SET lock:a you NX EX 9").contains("the cluster was restored, and Redis may own"));
+        let reply = it.node("SET lock:a you NX EX 9");
+        assert!(reply.contains("the cluster was restored, and Redis may own"), "{reply:?}");
         let status = it.pair.cluster.run(["cluster", "status", "-o", "json"]).json();
         assert_eq!(status["closed_namespaces"][0]["owner"], "unknown");
         assert_fails(it.run("move --to redis --cut-manually"), 65, "the owner of the locks is unknown");

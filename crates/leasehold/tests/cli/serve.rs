@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{eventually, eventually_with_message, report_skipped};
+use crate::support::{eventually, report_skipped, wait_until_ready};
 
 fn leasehold() -> Command {
     let mut command = crate::support::leasehold();
@@ -72,22 +72,6 @@ impl NodeProcess {
         self.log.as_mut().unwrap().read_to_string(&mut rest).unwrap();
         (self.child.wait().unwrap().code().unwrap(), rest)
     }
-}
-
-pub(crate) fn http_get(address: &str, path: &str) -> String {
-    let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(10))).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").unwrap();
-    let mut response = String::new();
-    stream.read_to_string(&mut response).unwrap();
-    response
-}
-
-fn wait_until_ready(address: &str) {
-    eventually_with_message(
-        || http_get(address, "/readyz"),
-        || http_get(address, "/readyz").starts_with("HTTP/1.1 200"),
-    );
 }
 
 #[test]

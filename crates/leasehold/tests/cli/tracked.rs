@@ -3,8 +3,7 @@
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::serve::http_get;
-use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually, run};
+use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually, http_get, run};
 
 fn tracked(cluster: &Cluster) -> Value {
     cluster.run(["tracked", "-o", "json"]).json()

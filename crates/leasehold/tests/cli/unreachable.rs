@@ -2,7 +2,7 @@
 
 use std::net::TcpListener;
 
-use crate::support::{Cluster, RunOutput, leasehold, run};
+use crate::support::{Cluster, RunOutput, free_address, leasehold, run};
 
 fn run_against(endpoint: &str, arguments: &[&str]) -> RunOutput {
     run(leasehold().args(arguments).args(["--endpoints", endpoint]))
@@ -67,7 +67,7 @@ fn endpoint_error_names_environment_variable() {
         rejected.code == 64 && rejected.stderr.contains("LEASEHOLD_ENDPOINTS: \"node-1\" has no port: use node-1:7400"),
         "{rejected:?}"
     );
-    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let closed = free_address();
     assert_unavailable(
         &get_with("LEASEHOLD_ENDPOINTS", &format!("http://{closed}/")),
         &[&closed, "(from LEASEHOLD_ENDPOINTS)"],

@@ -2,13 +2,15 @@
 //! `chaos` in `tests/system` share it.
 #![allow(clippy::unwrap_used, reason = "tests fail by panicking")]
 
-use std::io::{BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
-use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, leasehold_variables};
+use leasehold_cli::local_cluster::{
+    LocalCluster, LocalClusterOptions, LocalNode, bind_five_digit_port, leasehold_variables,
+};
 use leasehold_client::clock::{Clock, Moment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -90,6 +92,34 @@ pub(crate) fn run(command: &mut Command) -> RunOutput {
     command.output().unwrap().into()
 }
 
+/// Returns an address that refuses connections until a server listens on it. On Linux, its port stays reserved until
+/// the tests end, so that the kernel does not assign it to another test.
+pub(crate) fn free_address() -> String {
+    let socket = bind_five_digit_port().unwrap();
+    let address = socket.local_addr().unwrap().to_string();
+    if cfg!(target_os = "linux") {
+        std::mem::forget(socket);
+    }
+    address
+}
+
+pub(crate) fn http_get(address: &str, path: &str) -> String {
+    try_http_get(address, path).unwrap()
+}
+
+fn try_http_get(address: &str, path: &str) -> io::Result<String> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").as_bytes())?;
+    io::read_to_string(stream)
+}
+
+/// Waits until the node with this HTTP address accepts calls.
+pub(crate) fn wait_until_ready(address: &str) {
+    let probe = || try_http_get(address, "/readyz").unwrap_or_else(|error| error.to_string());
+    eventually_with_message(probe, || probe().starts_with("HTTP/1.1 200"));
+}
+
 /// Starts a server that calls `respond` for each connection, and then closes it without a reset. Returns its address.
 pub(crate) fn mock_server(respond: impl Fn(&TcpStream) + Send + Sync + 'static) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -102,7 +132,7 @@ pub(crate) fn mock_server(respond: impl Fn(&TcpStream) + Send + Sync + 'static) 
                     respond(&stream);
                     // The client may have closed the connection first.
                     let _ = stream.shutdown(Shutdown::Write);
-                    let _ = std::io::copy(&mut stream, &mut std::io::sink());
+                    let _ = io::copy(&mut stream, &mut io::sink());
                 });
             }
         });
@@ -137,36 +167,34 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a single-node cluster and waits until it has a leader.
+    /// Starts a single-node cluster and waits until it is ready.
     pub(crate) fn start() -> Self {
-        Self::wait_for_leader(Self::start_subset(1, 1, &[]))
+        Self::start_subset(1, 1, &[]).when_ready()
     }
 
     pub(crate) fn start_three_nodes() -> Self {
-        Self::wait_for_leader(Self::start_subset(3, 3, &[]))
+        Self::start_subset(3, 3, &[]).when_ready()
     }
 
     /// Like `start`, but with extra flags.
     pub(crate) fn start_with_flags(flags: &[&str]) -> Self {
-        Self::wait_for_leader(Self::start_subset(1, 1, flags))
+        Self::start_subset(1, 1, flags).when_ready()
     }
 
     /// Bootstraps a cluster of `count` nodes that use the secret file at `secret`.
     pub(crate) fn start_secured(count: usize, secret: &str) -> Self {
         let mut cluster = Self::start_subset(count, count, &["--secret-file", secret]);
         cluster.secret_file = Some(secret.to_owned());
-        Self::wait_for_leader(cluster)
+        cluster.when_ready()
     }
 
-    fn wait_for_leader(cluster: Self) -> Self {
-        eventually("a leader", || {
-            let status = cluster.run(["cluster", "status", "-o", "json"]);
-            status.code == 0 && status.json()["leader"].is_u64()
-        });
-        cluster
+    /// A leader is not enough: a node can know one, and still reject calls.
+    fn when_ready(self) -> Self {
+        self.nodes.iter().for_each(|node| wait_until_ready(&node.addresses.http));
+        self
     }
 
-    /// Starts only the first `count` nodes of a new cluster of `total` nodes. Does not wait for a leader.
+    /// Starts only the first `count` nodes of a new cluster of `total` nodes. Does not wait until they are ready.
     pub(crate) fn start_subset(count: usize, total: usize, flags: &[&str]) -> Self {
         signals::reset_for_children();
         let program = Some(binary());
@@ -233,7 +261,7 @@ impl Cluster {
         self.nodes.iter().map(LocalNode::log_text).collect()
     }
 
-    /// Stops all nodes with SIGTERM, restarts them on their existing data with `flags`, and waits for a leader.
+    /// Stops all nodes with SIGTERM, restarts them on their existing data with `flags`, and waits until they are ready.
     pub(crate) fn restart(mut self, flags: &[&str]) -> Self {
         self.signal_all(Signal::TERM);
         for node in &mut self.nodes {
@@ -242,7 +270,7 @@ impl Cluster {
         self.start_with_empty_logs(flags)
     }
 
-    /// Kills all nodes with SIGKILL, restarts them on their existing data, and waits for a leader.
+    /// Kills all nodes with SIGKILL, restarts them on their existing data, and waits until they are ready.
     pub(crate) fn kill_and_restart(mut self) -> Self {
         self.signal_all(Signal::KILL);
         self.nodes.iter_mut().for_each(LocalNode::kill);
@@ -255,7 +283,7 @@ impl Cluster {
             node.flags = flags.iter().map(Into::into).collect();
             node.start().unwrap();
         }
-        Self::wait_for_leader(self)
+        self.when_ready()
     }
 
     /// Stops one node with SIGTERM and restarts it on its existing data with `flags`.
@@ -384,5 +412,5 @@ impl BackgroundProcess {
 
 /// Reports a skipped test. Writes directly to stderr, because the test harness captures the output of passing tests.
 pub(crate) fn report_skipped(reason: &str) {
-    std::io::Write::write_all(&mut std::io::stderr(), format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
+    io::stderr().write_all(format!("SKIPPED: {reason}\n").as_bytes()).unwrap();
 }
