@@ -60,10 +60,11 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         chaos_tier(),
         model_check_tier(),
         fuzz_tier(),
-        ignored_tests_tier("waiters", "cluster"),
-        ignored_tests_tier("sim-cases", "sim"),
-        ignored_tests_tier("libraries", "interop"),
-        ignored_tests_tier("runbooks", "manual"),
+        ignored_tests_tier("waiters", "cluster", ""),
+        ignored_tests_tier("sim-cases", "sim", ""),
+        // Each test keeps two cores busy. Side by side, they exceed the libraries' own timeouts.
+        ignored_tests_tier("libraries", "interop", "--test-threads 1"),
+        ignored_tests_tier("runbooks", "manual", ""),
         moves_tier(),
         zoo_tier()?,
         fence_tier(),
@@ -172,8 +173,8 @@ fn instruction_counts_tier() -> LongTier {
 }
 
 /// Returns a tier that runs the tests of `rig` that are too slow to run for every commit.
-fn ignored_tests_tier(name: &'static str, rig: &str) -> LongTier {
-    let run = format!("test --locked --workspace --test {rig} -- --ignored");
+fn ignored_tests_tier(name: &'static str, rig: &str, options: &str) -> LongTier {
+    let run = format!("test --locked --workspace --test {rig} -- --ignored {options}");
     LongTier { name, slices: vec![new_slice(name, "all", vec![SliceStep::Cargo(split_args(&run))])] }
 }
 
