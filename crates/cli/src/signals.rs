@@ -17,7 +17,7 @@ use crate::{broken_pipe, os, output_queue};
 /// How long to wait for pending cancellations and releases before exiting.
 pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Signals that terminate a subcommand.
-const TERMINATION_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+pub const TERMINATION_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 /// Signals that shut down a node. HUP is excluded: it is sent when a terminal closes, and conventionally makes a server
 /// reload its configuration.
 const NODE_TERMINATION_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];

@@ -3,13 +3,14 @@
 
 use std::ffi::OsString;
 use std::io;
+use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
 
 use leasehold_cli::connection::ConnectionSettings;
 use leasehold_cli::exit::Failure;
 use leasehold_cli::os;
 use leasehold_cli::output::{print_notice, sanitize};
-use leasehold_cli::signals::{Signals, exit_code};
+use leasehold_cli::signals::{Signals, TERMINATION_SIGNALS, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report};
@@ -303,6 +304,13 @@ impl<'a> Supervisor<'a> {
             descendants::kill_and_reap_all(self.process_group, KILL_TIMEOUT).await;
         }
         self.reclaim_terminal();
+        // A new reaper is still in this job's process group, and has no signal handlers. Ctrl-C or a service manager can
+        // therefore kill it before the command starts, which must end the job in the same way as a moment later.
+        let early_signal = status.as_ref().ok().filter(|_| self.process_group.is_none()).and_then(|it| it.signal());
+        if let Some(signal) = TERMINATION_SIGNALS.into_iter().find(|signal| Some(signal.as_raw()) == early_signal) {
+            self.killed_by = Some(signal);
+            self.handle_termination_signal(signal);
+        }
         let reached_wrapper = self.killed_by.is_some_and(|signal| self.received_signals.contains(&signal));
         let shared_signal = self.killed_by.filter(|_| reached_wrapper || self.was_interrupted);
         let is_stop_requested = self.is_stop_requested || self.was_interrupted;

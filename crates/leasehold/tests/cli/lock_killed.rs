@@ -1,15 +1,15 @@
 //! Tests that after `kill -9` of `leasehold lock`, the reaper connects with the wrapper's settings and releases the
-//! lock.
+//! lock, and that a signal that kills a new reaper ends the job like any other.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::certificates::CertificateAuthority;
 use crate::support::processes::child_pids;
-use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, path_with_binary, run};
+use crate::support::{BackgroundProcess, Cluster, TIMEOUT, eventually, leasehold, path_with_binary, run};
 
 /// The start of each test script. The TTL exceeds the test's timeout, so only a release frees the lock.
 const LOCK_COMMAND: &str = "exec leasehold lock a --ttl 10m";
@@ -37,6 +37,24 @@ fn assert_released_after_kill(
     // The output reaches EOF only once the reaper has exited.
     let ended = wrapper.wait();
     assert!(is_free(), "{script}: {ended:?}");
+}
+
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
+fn signal_to_whole_job_while_reaper_starts_is_not_an_internal_error() {
+    let cluster = Cluster::start();
+    for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
+        let wrapper =
+            BackgroundProcess::start(&mut cluster.command(["lock", "a", "--ttl", "10m", "--", "sleep", "600"]));
+        // The reaper installs its handlers within milliseconds, so `eventually` polls too slowly.
+        let mut polls =
+            std::iter::repeat_with(|| child_pids(wrapper.pid())).take_while(|_| wrapper.elapsed() < TIMEOUT);
+        let reaper = polls.find_map(|children| Pid::from_raw(*children.first()?)).unwrap();
+        kill_process(reaper, signal).unwrap();
+        wrapper.signal(signal);
+        let run = wrapper.wait();
+        assert_eq!((run.code, cluster.holder_count("a")), (128 + signal.as_raw(), 0), "{run:?}");
+    }
 }
 
 #[test]
