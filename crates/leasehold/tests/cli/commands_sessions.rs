@@ -119,10 +119,14 @@ fn sigterm_cancels_queued_acquire_and_convert() {
 #[test]
 fn session_without_renewal_expires_with_all_its_locks() {
     let cluster = Cluster::start();
-    let opened = cluster.run(["session", "open", "--ttl", "300ms", "-o", "json"]).json();
-    let id = opened["session"].as_str().unwrap();
-    cluster.run(["acquire", "a", "b", "--session", id]);
-    eventually("the end of the session", || cluster.run(["session", "get", id]).code == 65);
+    let mut id = String::new();
+    // On a busy machine, a session can expire before it has acquired anything.
+    eventually("the locks", || {
+        let opened = cluster.run(["session", "open", "--ttl", "300ms", "-o", "json"]).json();
+        opened["session"].as_str().unwrap().clone_into(&mut id);
+        cluster.run(["acquire", "a", "b", "--session", &id]).code == 0
+    });
+    eventually("the end of the session", || cluster.run(["session", "get", &id]).code == 65);
     for name in ["a", "b"] {
         let lock = cluster.get_lock(name);
         assert_eq!(
