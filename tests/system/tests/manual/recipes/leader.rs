@@ -12,7 +12,7 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 use leasehold_tests::{DevNode, programs};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::host::{Host, wait_for_waiters};
+use super::host::{Host, wait_for_first_to_print, wait_for_waiters};
 use super::page::{LEADER_HEADING, Recipe};
 
 const LOCK_NAME: &str = "report";
@@ -26,6 +26,10 @@ trait FencedStorage {
     fn last_token(&self) -> Option<u64>;
     /// Writes with the given fencing token, as a leader would.
     fn write(&self, token: u64) -> Result<()>;
+    /// Returns whether an open transaction blocks all other writers.
+    fn is_blocked(&self) -> bool {
+        false
+    }
 }
 
 /// Waits until the lock's holder has written with a token greater than `before`, and returns that token.
@@ -36,10 +40,9 @@ async fn wait_for_leader_write(dev: &DevNode, storage: &impl FencedStorage, befo
     eventually(CLUSTER_TIMEOUT, "a leader writes", check).await
 }
 
-/// Returns the index of the replica that leads with `token`.
-fn leader_index(replicas: &[Host], token: u64) -> Result<usize> {
-    let is_leader = |replica: &Host| replica.output().contains(&format!("{LEADER_MESSAGE}{token}"));
-    replicas.iter().position(is_leader).with_context(|| format!("nobody says that it leads under {token}"))
+/// Returns the replica that leads with `token`.
+async fn find_leader(replicas: &[Host], token: u64) -> Result<&Host> {
+    Ok(&replicas[wait_for_first_to_print(replicas, &format!("{LEADER_MESSAGE}{token}")).await?])
 }
 
 /// Pauses the leader and resumes it after another replica has taken over. Then writes with a higher token, as a future
@@ -47,8 +50,12 @@ fn leader_index(replicas: &[Host], token: u64) -> Result<usize> {
 async fn exercise_failover(dev: &DevNode, replicas: &[Host], storage: &impl FencedStorage) -> Result<u64> {
     let first = wait_for_leader_write(dev, storage, 0).await?;
     wait_for_waiters(dev, LOCK_NAME, replicas.len() as u64 - 1).await?;
-    let paused = &replicas[leader_index(replicas, first)?];
-    paused.signal(Signal::STOP)?;
+    let paused = find_leader(replicas, first).await?;
+    let pause = || async {
+        paused.signal(Signal::STOP).ok()?;
+        if storage.is_blocked() { paused.signal(Signal::CONT).ok().and(None) } else { Some(()) }
+    };
+    eventually(CLUSTER_TIMEOUT, "the leader is paused between two writes", pause).await?;
     let second = wait_for_leader_write(dev, storage, first).await?;
     paused.signal(Signal::CONT)?;
     paused.wait_for_output("no longer the leader: ").await?;
@@ -102,6 +109,10 @@ impl FencedStorage for Database<'_> {
 
     fn write(&self, token: u64) -> Result<()> {
         self.execute(&format!("INSERT INTO leasehold_fence VALUES ('{LOCK_NAME}', {token})")).map(drop)
+    }
+
+    fn is_blocked(&self) -> bool {
+        self.execute("PRAGMA busy_timeout = 0; BEGIN EXCLUSIVE; ROLLBACK").is_err()
     }
 }
 
@@ -164,7 +175,7 @@ async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()
     database.execute(&(table + include_str!("../../../../../deploy/fence/sqlite.sql")))?;
     let Some(replicas) = start_replicas(&dev, dir.path(), make_command).await? else { return Ok(()) };
     let last = exercise_failover(&dev, &replicas, &database).await?;
-    replicas[leader_index(&replicas, last)?].signal(Signal::KILL)?;
+    find_leader(&replicas, last).await?.signal(Signal::KILL)?;
     wait_for_leader_write(&dev, &database, last).await.map(drop)
 }
 
