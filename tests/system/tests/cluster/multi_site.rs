@@ -8,8 +8,6 @@ use leasehold_platform::tls::ClusterSecret;
 use leasehold_proto::v1::StatusResponse;
 use leasehold_testkit::clients::{RespConnection, encode_resp_command};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, dialer_from_secret, eventually};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 
@@ -29,10 +27,7 @@ async fn wait_for_status(
 }
 
 async fn read_metric(cluster: &Cluster, id: u64, name: &str) -> Result<f64> {
-    let mut stream = TcpStream::connect(cluster.node(id).http_address()).await?;
-    stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").await?;
-    let mut page = String::new();
-    stream.read_to_string(&mut page).await?;
+    let page = cluster.node(id).http_get("/metrics").await?;
     let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
     Ok(value.with_context(|| format!("no {name} in {page}"))?.parse()?)
 }
@@ -81,6 +76,7 @@ async fn redis_pipeline_survives_failover_in_order() -> Result<()> {
     let mut cluster = Cluster::new_unstarted(&options)?;
     let _proxies = cluster.add_peer_latency(Duration::from_millis(100)).await?;
     start_all(&mut cluster)?;
+    cluster.wait_until_ready().await?;
     let is_healthy = |status: &StatusResponse| status.leader.is_some() && status.failures_tolerated == Some(1);
     let leader = wait_for_status(&cluster, 1, "the cluster is healthy", is_healthy).await?.leader();
     let mut redis = RespConnection::connect(&cluster.node(leader % 3 + 1).redis_address()).await?;

@@ -1,7 +1,5 @@
 //! Tests restoring a new cluster from a backup after two of three nodes are permanently lost.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
@@ -24,15 +22,6 @@ fn run_cli_ok(cluster: &Cluster, args: &[&str]) -> Result<String> {
     let output = run_cli(cluster, args)?;
     ensure!(output.status.success(), "{args:?}: {output:?}");
     Ok(String::from_utf8(output.stdout)?)
-}
-
-/// Returns the node's raw HTTP response to `/readyz`.
-fn get_readyz(cluster: &Cluster, id: u64) -> Option<String> {
-    let mut connection = TcpStream::connect(cluster.node(id).http_address()).ok()?;
-    connection.write_all(b"GET /readyz HTTP/1.1\r\nHost: node\r\nConnection: close\r\n\r\n").ok()?;
-    let mut response = String::new();
-    connection.read_to_string(&mut response).ok()?;
-    Some(response)
 }
 
 /// Acquires and releases a lock, retrying until that succeeds. Returns the fencing token.
@@ -79,12 +68,16 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     }
     // The cluster does not serve requests until node 3 has joined.
     let is_waiting_for_node = || async {
-        get_readyz(&new, 1).filter(|response| response.contains("once these nodes in --peers have joined: 3"))
+        new.node(1)
+            .http_get("/readyz")
+            .await
+            .ok()
+            .filter(|response| response.contains("once these nodes in --peers have joined: 3"))
     };
     let readiness = eventually(CLUSTER_TIMEOUT, "the nodes say when the cluster opens", is_waiting_for_node)
         .await
         .context(new.node(2).log_tail())?;
-    ensure!(readiness.starts_with("HTTP/1.1 503"), "{readiness}");
+    ensure!(readiness.starts_with("HTTP/1.0 503"), "{readiness}");
     let status = new.status(1).await.context("no status")?;
     ensure!(status.trouble.contains("the cluster was restored"), "{status:?}");
     // Pass only a running node as the endpoint. The CLI reports the last error that it encountered, which could

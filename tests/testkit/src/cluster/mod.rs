@@ -4,7 +4,7 @@
 //! fixed time.
 
 mod binary;
-mod metrics;
+mod http;
 mod node;
 mod ports;
 mod proxy;
@@ -341,10 +341,12 @@ impl Cluster {
         self.wait_for("all running nodes have caught up", caught_up).await
     }
 
-    async fn wait_until_ready(&mut self) -> Result<()> {
+    /// Waits until all nodes accept calls and report the same leader.
+    pub async fn wait_until_ready(&mut self) -> Result<()> {
         let started = Moment::now();
         while started.elapsed() < CLUSTER_TIMEOUT {
-            if self.agreed_leader().await.is_some() {
+            let readiness = futures_util::future::join_all(self.nodes.values().map(Node::is_ready)).await;
+            if !readiness.contains(&false) && self.agreed_leader().await.is_some() {
                 return Ok(());
             }
             if let Some((id, status)) = self.nodes.iter_mut().find_map(|(id, node)| Some((id, node.poll_exit()?))) {
@@ -352,7 +354,7 @@ impl Cluster {
             }
             status::sleep_poll_interval().await;
         }
-        bail!("no leader within {CLUSTER_TIMEOUT:?}")
+        bail!("the nodes are not ready within {CLUSTER_TIMEOUT:?}")
     }
 
     /// Simulates a simultaneous power cut: kills the nodes and discards their unsynced writes. Does not restart them.
