@@ -193,7 +193,8 @@ public final class LockRequest {
      * <p>The request leaves the queue if this future is cancelled or times out. If only a {@code get}, an
      * {@code anyOf} or a dependent stage times out, the lock is still acquired. Unless the future is then read, the
      * lock is released after the future has been garbage-collected, which can take long: prefer {@code orTimeout}.
-     * To poll the future, use {@code isDone}, because {@code state} does not count as a read.
+     * To poll the future, use {@code isDone}, because {@code state} does not count as a read. Keep a reference
+     * to it while you wait for an {@code allOf} or {@code anyOf}, which hold none.
      */
     public CompletableFuture<HeldLock> acquireAsync() {
         return new AcquireFuture(this, startHold(Clock.NEVER, null), engine);

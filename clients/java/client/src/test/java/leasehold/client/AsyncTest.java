@@ -83,7 +83,9 @@ class AsyncTest {
                 future -> CompletableFuture.anyOf(
                                 future, new CompletableFuture<>().completeOnTimeout(0, 1, MILLISECONDS))
                         .join(),
-                future -> CompletableFuture.allOf(late.remove(0)).join(),
+                future -> CompletableFuture.allOf(late.get(0))
+                        .thenRun(late::clear)
+                        .join(),
                 CompletableFuture::isDone);
         for (var giveUp : waysToGiveUp) {
             fake.makeBusy("b");

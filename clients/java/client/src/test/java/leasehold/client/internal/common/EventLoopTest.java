@@ -55,14 +55,18 @@ class EventLoopTest {
         var pipe = Pipe.open();
         var out = new PrintStream(Channels.newOutputStream(pipe.sink()));
         var logger = Logger.getLogger("leasehold.client");
+        var failure = new IllegalStateException();
         // A filter runs on the same thread as the handlers, and can also keep the message off the console.
         logger.setFilter(entry -> {
+            if (entry.getThrown() != failure) {
+                return true; // Another test may be waiting for it.
+            }
             out.print("more than a pipe holds".repeat(100_000));
             return false;
         });
         try (var reader = Channels.newInputStream(pipe.source())) {
             loop.run(() -> {
-                throw new IllegalStateException();
+                throw failure;
             });
             assertEquals(1, reader.readNBytes(1).length);
             var ran = new CompletableFuture<Void>();
