@@ -304,8 +304,8 @@ impl<'a> Supervisor<'a> {
             descendants::kill_and_reap_all(self.process_group, KILL_TIMEOUT).await;
         }
         self.reclaim_terminal();
-        // A new reaper is still in this job's process group, and has no signal handlers. Ctrl-C or a service manager can
-        // therefore kill it before the command starts, which must end the job in the same way as a moment later.
+        // A new reaper takes a moment to leave this job's process group and to install its signal handlers. If Ctrl-C or
+        // a service manager kills it by then, the command has not started, and the job ends as if that had been killed.
         let early_signal = status.as_ref().ok().filter(|_| self.process_group.is_none()).and_then(|it| it.signal());
         if let Some(signal) = TERMINATION_SIGNALS.into_iter().find(|signal| Some(signal.as_raw()) == early_signal) {
             self.killed_by = Some(signal);
