@@ -84,8 +84,8 @@ async def _run(options: Options, scenarios: list[Scenario], languages: list[str]
         # One language after another: that mixes scenarios that wait with those that compute, and spreads TLS handshakes over time.
         names = [*MIXED, *runner.suite.languages] if runner.suite.languages else []
         trials = [(scenario, name) for name in names for scenario in scenarios if name in scenario.languages]
-        await runner.run_all([trial for trial in trials if not trial[0].runs_alone], jobs)
-        await runner.run_all([trial for trial in trials if trial[0].runs_alone], 1)
+        await runner.run_all([trial for trial in trials if not trial[0].runs_alone(trial[1])], jobs)
+        await runner.run_all([trial for trial in trials if trial[0].runs_alone(trial[1])], 1)
     print(f"{runner.passed} passed, {len(runner.failed)} failed, {runner.skipped} skipped in {time.monotonic() - start:.0f} s")
     if runner.failed:
         print("failed:", ", ".join(runner.failed))

@@ -32,11 +32,12 @@ class Scenario:
     languages: Sequence[str] = HTTP
     # Runs only if selected by name.
     optional: bool = False
+    # The languages in which it needs a core for seconds, and would time out on a share of one.
+    heavy_in: Sequence[str] = ()
 
-    @property
-    def runs_alone(self) -> bool:
+    def runs_alone(self, language: str) -> bool:
         """A mixed trial starts a cluster and many drivers, whose load would expire the timeouts of other trials."""
-        return self.optional or self.languages == MIXED
+        return self.optional or self.languages == MIXED or language in self.heavy_in
 
 
 class Trial:

@@ -178,13 +178,13 @@ async def read_burst(trial: Trial) -> None:
 
 SCENARIOS = [
     Scenario("read-limit", read_limit),
-    Scenario("read-burst", read_burst),
+    Scenario("read-burst", read_burst, heavy_in=["java"]),
     Scenario("watch-outlasts-outage", outlasts_outage),
     Scenario("watch-gap", gap),
     *(Scenario(f"watch-leaves-{fault}-node", partial(resumes, fault=fault), ALL_APIS) for fault in ("hung", "crashed")),
     *(Scenario(f"watch-leaves-{fault}-node", partial(resumes, fault=fault)) for fault in ERRORS),
     Scenario("watch-across-restore", watch_across_restore, ALL_APIS),
     Scenario("watch-rejected", rejected),
-    Scenario("watch-many", many_watches, ("go", "asyncio", "typescript", "java")),
+    Scenario("watch-many", many_watches, ("go", "asyncio", "typescript", "java"), heavy_in=["java"]),
     Scenario("read-large", large_read),
 ]
