@@ -7,9 +7,9 @@ use leasehold_proto::dapr::dapr_client::DaprClient;
 use leasehold_proto::dapr::unlock_response::Status;
 use leasehold_proto::dapr::{TryLockRequest, UnlockRequest};
 use leasehold_testkit::clients::{RespConnection, encode_resp_command};
-use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, Node, eventually};
 use leasehold_tests::acquire_cluster_permit;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tonic::transport::Endpoint;
 
@@ -126,11 +126,8 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
 
 /// Returns `Some` once this is the only connection to the node's HTTP port. Connections are counted, not requests,
 /// because the node may notice a disconnect before it starts on that connection's request.
-async fn check_connections_closed(http: &str) -> Option<()> {
-    let mut stream = TcpStream::connect(http).await.ok()?;
-    stream.write_all(b"GET /metrics HTTP/1.1\r\nhost: test\r\nconnection: close\r\n\r\n").await.ok()?;
-    let mut metrics = String::new();
-    stream.read_to_string(&mut metrics).await.ok()?;
+async fn check_connections_closed(node: &Node) -> Option<()> {
+    let metrics = node.http_get("/metrics").await.ok()?;
     metrics.lines().any(|line| line == r#"leasehold_connections{door="http",api="http"} 1"#).then_some(())
 }
 
@@ -160,7 +157,10 @@ async fn abandoned_dapr_unlock_does_not_release_next_grant() -> Result<()> {
     drop(via_follower);
     eventually(CLUSTER_TIMEOUT, "the first hold runs out", || try_lock(60)).await?;
     cluster.node_mut(follower).resume();
-    eventually(CLUSTER_TIMEOUT, "the node has done with the unlock", || check_connections_closed(&http)).await?;
+    eventually(CLUSTER_TIMEOUT, "the node has done with the unlock", || {
+        check_connections_closed(cluster.node(follower))
+    })
+    .await?;
     let lock = Client::connect(ClientOptions::new([address])).await?.get("lock||default||k").await?;
     ensure!(lock.holders.len() == 1, "the next hold was released: {lock:?}");
     Ok(())
