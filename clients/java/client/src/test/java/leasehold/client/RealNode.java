@@ -82,7 +82,7 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         return new Locks.Builder(Map.of()).nodes(http);
     }
 
-    void forceRelease(String name, long token, String note) throws Exception {
+    public void forceRelease(String name, long token, String note) throws Exception {
         start(List.of(binary, "force-release", "--endpoints=" + grpc, "--reason=" + note, name, Long.toString(token)))
                 .waitFor();
     }

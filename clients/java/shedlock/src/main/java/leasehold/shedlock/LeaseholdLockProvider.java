@@ -57,6 +57,24 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
         return new LeaseholdLockProvider(locks, true);
     }
 
+    /**
+     * Returns the fencing token of the lock that the current thread's task runs under. Like ShedLock's
+     * {@code LockAssert}, this works only in the thread that acquired the lock, so pass the token to other threads.
+     *
+     * <p>A task that has lost its lock still gets its own token, which the storage rejects once a successor has used a
+     * higher one. The token is available until the lock is unlocked, or an attempt to extend it fails.
+     *
+     * @param name the name of the lock, as in {@code @SchedulerLock}
+     * @throws IllegalStateException if the current thread has not acquired that lock from a Leasehold provider
+     */
+    public static long token(String name) {
+        return ThreadGrant.find(name)
+                .orElseThrow(() -> new IllegalStateException("this thread does not hold the lock \"" + name
+                        + "\": get the token in the thread of the locked task, before it ends"))
+                .lock
+                .token();
+    }
+
     @Override
     public Optional<SimpleLock> lock(LockConfiguration configuration) {
         var request = locks.exclusive(configuration.getName());
@@ -88,31 +106,33 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
             return Optional.empty();
         }
         // Spring may close the client before its scheduler has finished the running tasks.
-        return Optional.of(
-                new TaskLock(configuration, attempt.lock().outliveClient().interruptOnLoss(), minHold));
+        var lock = attempt.lock().outliveClient().interruptOnLoss();
+        return Optional.of(new TaskLock(configuration, ThreadGrant.add(configuration.getName(), lock), minHold));
     }
 
     private final class TaskLock extends AbstractSimpleLock {
-        private final HeldLock lock;
+        private final ThreadGrant grant;
         private final long start = System.nanoTime();
         /** The minimum hold that remained at {@link #start}. */
         private final Duration minHold;
 
-        TaskLock(LockConfiguration configuration, HeldLock lock, Duration minHold) {
+        TaskLock(LockConfiguration configuration, ThreadGrant grant, Duration minHold) {
             super(configuration);
-            this.lock = lock;
+            this.grant = grant;
             this.minHold = minHold;
+            grant.setHandle(this);
             if (hasTimeLimit) {
-                lock.expireAfter(configuration.getLockAtMostFor());
+                grant.lock.expireAfter(configuration.getLockAtMostFor());
             }
         }
 
         @Override
         protected void doUnlock() {
+            grant.remove();
             // The minimum hold falls short if the cluster rejected it, or the task has extended lockAtLeastFor.
             var atLeast = lockConfiguration.getLockAtLeastFor();
             try {
-                lock.closeAfter(atLeast.compareTo(minHold) > 0 ? remainderOf(atLeast) : Duration.ZERO);
+                grant.lock.closeAfter(atLeast.compareTo(minHold) > 0 ? remainderOf(atLeast) : Duration.ZERO);
             } catch (LockLostException lost) {
                 if (!hasTimeLimit
                         || !remainderOf(lockConfiguration.getLockAtMostFor()).isNegative()) {
@@ -125,8 +145,12 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
         /** Sends no request, because the client renews the lock automatically. */
         @Override
         protected Optional<SimpleLock> doExtend(LockConfiguration configuration) {
-            var extended = new TaskLock(configuration, lock, remainderOf(minHold));
-            return lock.isHeld() ? Optional.of(extended) : Optional.empty();
+            var extended = new TaskLock(configuration, grant, remainderOf(minHold));
+            if (grant.lock.isHeld()) {
+                return Optional.of(extended);
+            }
+            grant.remove(); // ShedLock invalidates this object, so doUnlock is never called.
+            return Optional.empty();
         }
 
         private Duration remainderOf(Duration duration) {

@@ -70,6 +70,19 @@ public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>,
     }
 
     /**
+     * Returns the fencing token of the current thread's lock for a key. Nested calls share one token. A leader gets
+     * its token in {@code onGranted}, which runs in the thread that holds the lock.
+     *
+     * <p>A thread that has lost its lock still gets its own token until it unlocks. The storage rejects that token once
+     * a successor has used a higher one.
+     *
+     * @throws IllegalMonitorStateException if the current thread has not locked the lock
+     */
+    public long token(Object lockKey) {
+        return lockFor(lockKey).token();
+    }
+
+    /**
      * Checks that the lock is still held. A lock with an explicit TTL then expires after the client's TTL.
      *
      * @throws IllegalMonitorStateException if the current thread has not locked the lock

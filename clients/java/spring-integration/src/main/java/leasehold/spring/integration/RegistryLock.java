@@ -1,6 +1,8 @@
 package leasehold.spring.integration;
 
 import java.time.Duration;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
@@ -17,7 +19,14 @@ final class RegistryLock implements DistributedLock {
         HeldLock get() throws InterruptedException;
     }
 
-    private record LostLock(HeldLock lock, Thread thread) {}
+    /** {@code holdCount} is the number of calls to {@code unlock} that remain. */
+    private record LostLock(HeldLock lock, int holdCount) {}
+
+    /**
+     * The locks that a thread failed to re-enter after a loss, and has not unlocked yet. Another thread may hold them
+     * by now.
+     */
+    private static final ThreadLocal<Map<RegistryLock, LostLock>> LOST = ThreadLocal.withInitial(HashMap::new);
 
     /** A shorter explicit TTL is enforced by the client alone, so that one slow response does not lose the lock. */
     private static final Duration LEASE_MIN = Duration.ofSeconds(2);
@@ -30,8 +39,6 @@ final class RegistryLock implements DistributedLock {
     private HeldLock held;
     /** Whether {@link #held} has an explicit TTL. Guarded by {@link #localLock}. */
     private boolean hasTimeLimit;
-    /** A lost lock that its thread has not unlocked yet, or null. */
-    private volatile LostLock lost;
 
     RegistryLock(LeaseholdLockRegistry registry, LockRequest request) {
         this.registry = registry;
@@ -53,7 +60,7 @@ final class RegistryLock implements DistributedLock {
         localLock.lock();
         try {
             if (!acquireClusterLock(configured::acquireUninterruptibly)) {
-                lost.lock().check();
+                lostLock().lock().check();
             }
         } catch (InterruptedException impossible) {
             throw new AssertionError(impossible);
@@ -64,7 +71,7 @@ final class RegistryLock implements DistributedLock {
     public void lockInterruptibly() throws InterruptedException {
         localLock.lockInterruptibly();
         if (!acquireClusterLock(request::acquire)) {
-            lost.lock().check();
+            lostLock().lock().check();
         }
     }
 
@@ -109,12 +116,14 @@ final class RegistryLock implements DistributedLock {
 
     private void release() {
         if (!localLock.isHeldByCurrentThread()) {
-            var lostLock = lost;
-            if (lostLock != null && lostLock.thread() == Thread.currentThread()) {
-                lost = null;
-                lostLock.lock().check(); // Always throws LockLostException.
+            var lost = lostLock();
+            if (lost.holdCount() > 1) {
+                LOST.get().put(this, new LostLock(lost.lock(), lost.holdCount() - 1));
+            } else {
+                LOST.get().remove(this);
             }
-            throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
+            lost.lock().check(); // Always throws LockLostException.
+            return;
         }
         if (localLock.getHoldCount() > 1) {
             localLock.unlock();
@@ -134,6 +143,19 @@ final class RegistryLock implements DistributedLock {
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
+    }
+
+    long token() {
+        return (localLock.isHeldByCurrentThread() ? held : lostLock().lock()).token();
+    }
+
+    /** Returns the lost lock of a thread that does not hold {@link #localLock}, and throws if it has none. */
+    private LostLock lostLock() {
+        var lost = LOST.get().get(this);
+        if (lost == null) {
+            throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
+        }
+        return lost;
     }
 
     /** Implements {@code renewLock}. {@code ttl} is null for the default. */
@@ -182,7 +204,7 @@ final class RegistryLock implements DistributedLock {
                 }
             }
             if (held != null) {
-                lost = null;
+                LOST.get().remove(this);
                 hasTimeLimit = false;
                 held.outliveClient();
                 registry.setLocked(this, true);
@@ -194,7 +216,7 @@ final class RegistryLock implements DistributedLock {
         }
         // The lock was lost. Reset the local state, so that the next call acquires it again: leader election relocks
         // repeatedly to check that it is still the leader.
-        lost = new LostLock(held, Thread.currentThread());
+        LOST.get().put(this, new LostLock(held, localLock.getHoldCount() - 1)); // The failed call does not count.
         held = null;
         registry.setLocked(this, false);
         while (localLock.isHeldByCurrentThread()) {

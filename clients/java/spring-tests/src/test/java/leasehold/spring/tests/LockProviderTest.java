@@ -1,7 +1,9 @@
 package leasehold.spring.tests;
 
 import static leasehold.client.Conditions.holderToken;
+import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
@@ -98,6 +100,50 @@ class LockProviderTest {
         var next = locks.acquire("report");
         lock.unlock();
         assertEquals(next.token(), holderToken(fake.locks(), "report"));
+    }
+
+    @Test
+    void tokenFollowsExtensionAndEndsWithUnlockByAnotherThread() throws Exception {
+        var lock = provider.lock(configuration("extended")).orElseThrow();
+        var extended = CompletableFuture.supplyAsync(() -> lock.extend(Duration.ofHours(1), Duration.ZERO))
+                .get()
+                .orElseThrow();
+        assertEquals(holderToken(locks, "extended"), LeaseholdLockProvider.token("extended"));
+        CompletableFuture.runAsync(extended::unlock).get();
+        assertThrows(IllegalStateException.class, () -> LeaseholdLockProvider.token("extended"));
+    }
+
+    @Test
+    void failedExtensionLeavesNoTokenInThread() throws Exception {
+        var lock = LeaseholdLockProvider.enforcingLockAtMostFor(locks)
+                .lock(new LockConfiguration(Instant.now(), "expired", Duration.ofMillis(20), Duration.ZERO))
+                .orElseThrow();
+        long token = LeaseholdLockProvider.token("expired");
+        assertTrue(locks.acquire("expired").token() > token);
+        assertEquals(token, LeaseholdLockProvider.token("expired"));
+        assertTrue(lock.extend(Duration.ofHours(1), Duration.ZERO).isEmpty());
+        assertThrows(IllegalStateException.class, () -> LeaseholdLockProvider.token("expired"));
+    }
+
+    @Test
+    void lockThatIsLeftToExpireIsForgotten() throws Exception {
+        LeaseholdLockProvider.enforcingLockAtMostFor(locks)
+                .lock(new LockConfiguration(Instant.now(), "abandoned", Duration.ofMillis(20), Duration.ZERO));
+        locks.acquire("abandoned");
+        waitUntil(() -> {
+            System.gc();
+            provider.lock(configuration("next")).orElseThrow().unlock();
+            try {
+                LeaseholdLockProvider.token("abandoned");
+                return false;
+            } catch (IllegalStateException forgotten) {
+                return true;
+            }
+        });
+    }
+
+    private static LockConfiguration configuration(String name) {
+        return new LockConfiguration(Instant.now(), name, Duration.ofHours(1), Duration.ZERO);
     }
 
     @Test

@@ -63,6 +63,46 @@ class LockRegistryTest {
     }
 
     @Test
+    void tokenBelongsToThreadUntilLastUnlock() throws Exception {
+        var lock = registry.obtain(7);
+        assertThrows(IllegalMonitorStateException.class, () -> registry.token(7));
+        lock.lock();
+        long token = holderToken(locks, "app/7");
+        assertTrue(lock.tryLock());
+        assertEquals(token, registry.token(7));
+        assertEquals(token, registry.executeLocked(7, () -> registry.token(7)));
+        CompletableFuture.runAsync(() -> assertThrows(IllegalMonitorStateException.class, () -> registry.token(7)))
+                .get();
+        lock.unlock();
+        assertEquals(token, registry.token(7));
+        lock.unlock();
+        assertThrows(IllegalMonitorStateException.class, () -> registry.token(7));
+    }
+
+    @Test
+    void threadKeepsItsTokenWhileAnotherThreadHoldsLostLock() throws Exception {
+        var lock = registry.obtain("group");
+        lock.lock();
+        lock.lock();
+        long token = registry.token("group");
+        fake.lose("app/group");
+        assertEquals(token, registry.token("group"));
+        assertFalse(lock.tryLock()); // This lets other threads acquire the lock.
+        long next = CompletableFuture.supplyAsync(() -> {
+                    lock.lock();
+                    return registry.token("group");
+                })
+                .get();
+        assertTrue(next > token);
+        for (int holds = 2; holds > 0; holds--) {
+            assertEquals(token, registry.token("group"));
+            assertThrows(LockLostException.class, lock::unlock);
+        }
+        assertThrows(IllegalMonitorStateException.class, () -> registry.token("group"));
+        assertEquals(next, holderToken(locks, "app/group"));
+    }
+
+    @Test
     void unlockAfterLossThrows() throws Exception {
         var lock = registry.obtain("group");
         lock.lock();

@@ -33,6 +33,7 @@ import org.springframework.scheduling.annotation.Scheduled;
 class ScheduledTest {
     private static final FakeLocks FAKE = new FakeLocks();
     private static final List<String> EVENTS = new CopyOnWriteArrayList<>();
+    private static final List<Long> TOKENS = new CopyOnWriteArrayList<>();
 
     @SpringBootApplication
     @EnableScheduling
@@ -52,6 +53,7 @@ class ScheduledTest {
         @SchedulerLock(name = "report")
         void report() throws InterruptedException {
             LockAssert.assertLocked();
+            TOKENS.add(LeaseholdLockProvider.token("report"));
             EVENTS.add("begins");
             try {
                 // Outlast lockAtMostFor. The force-release interrupts this sleep.
@@ -85,5 +87,6 @@ class ScheduledTest {
         waitUntil(() -> EVENTS.contains("interrupted"));
         waitUntil(() -> Collections.frequency(EVENTS, "begins") == 2);
         assertNotEquals(token, holderToken(FAKE.locks(), "report"));
+        assertEquals(List.of(token, holderToken(FAKE.locks(), "report")), TOKENS);
     }
 }
