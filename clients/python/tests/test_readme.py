@@ -18,6 +18,7 @@ OUTPUTS = [
     "writing the report\n",
     "the leader is at 10.0.0.7:8080\n",
     "using GPU 0\n",
+    "paying with token N\n",
     "withdrawing\n",
     "granted jobs/a\n",
     "",

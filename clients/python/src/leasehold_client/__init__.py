@@ -35,6 +35,7 @@ Connections and logging:
 
 from ._arguments import Named, permits, shared
 from ._async import AsyncLock, AsyncLocks
+from ._current import current_lock
 from ._info import Holder, LockEvent, LockInfo, Reservation
 from ._report import LockReport
 from ._sync import Lock, Locks
@@ -59,6 +60,7 @@ __all__ = [
     "Reservation",
     "Unavailable",
     "Watch",
+    "current_lock",
     "permits",
     "shared",
 ]

@@ -13,6 +13,7 @@ from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
 from ._common.async_wait import wait_until_set
 from ._common.latch import Latch
+from ._current import DecoratedCall
 from ._hold.engine import RELEASE_S_MAX, release_timeouts
 from ._hold.hold import Hold
 from ._hold.state_machine import LOST
@@ -156,13 +157,14 @@ class AsyncLock(BaseLock):
                 raise
 
     def __call__(self, function: Function) -> Function:
-        """Decorates an `async def`, so that each call runs under the lock."""
+        """Decorates an `async def`, so that each call runs under the lock. It gets its token from `current_lock`."""
         reject_generator(function)
 
         @functools.wraps(function)
         async def locked(*args: Any, **kwargs: Any) -> Any:
-            async with self._copy_as(AsyncLock):
-                return await function(*args, **kwargs)
+            async with self._copy_as(AsyncLock) as lock:
+                with DecoratedCall(lock):
+                    return await function(*args, **kwargs)
 
         return cast(Function, locked)
 

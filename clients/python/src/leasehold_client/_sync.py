@@ -14,6 +14,7 @@ from ._async import AsyncLock
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
 from ._common.latch import Latch
+from ._current import DecoratedCall
 from ._hold.engine import RELEASE_S_MAX, release_timeouts
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
@@ -164,14 +165,14 @@ class Lock(BaseLock):
                 raise
 
     def __call__(self, function: Function) -> Function:
-        """Decorates a function or an `async def`, so that each call runs under the lock."""
+        """Decorates a function or an `async def`, so that each call runs under the lock. It gets its token from `current_lock`."""
         reject_generator(function)
         if inspect.iscoroutinefunction(function):
             return self._copy_as(AsyncLock)(function)
 
         @functools.wraps(function)
         def locked(*args: Any, **kwargs: Any) -> Any:
-            with self._copy_as(Lock):
+            with self._copy_as(Lock) as lock, DecoratedCall(lock):
                 result = function(*args, **kwargs)
             if inspect.iscoroutine(result):
                 result.close()
