@@ -1,7 +1,9 @@
 -- Leasehold's fence for SQLite. docs/protect-your-data.md explains it. Running this file again changes no data.
 --
---   INSERT INTO leasehold_fence VALUES ('account', :token);
-
+--   INSERT INTO leasehold_fence VALUES ('account', TOKEN);
+--
+-- Empty lines separate the statements. Their order ensures that a partial installation is never weaker than a whole one.
+--
 -- The highest token that each lock has had.
 CREATE TABLE IF NOT EXISTS leasehold_fences (
   name TEXT PRIMARY KEY NOT NULL,
@@ -11,23 +13,28 @@ CREATE TABLE IF NOT EXISTS leasehold_fences (
 
 -- The highest token of any deleted row. It applies to every lock without a row, because tokens rise across all locks.
 CREATE TABLE IF NOT EXISTS leasehold_fence_floor (id INTEGER PRIMARY KEY CHECK (id = 1), token INTEGER NOT NULL);
-INSERT OR IGNORE INTO leasehold_fence_floor VALUES (1, 1);
+
+CREATE TRIGGER IF NOT EXISTS leasehold_raise_fence_floor AFTER DELETE ON leasehold_fences
+BEGIN
+  INSERT INTO leasehold_fence_floor VALUES (1, OLD.token) ON CONFLICT (id) DO UPDATE SET token = max(token, excluded.token);
+END;
+
+-- The trigger of Leasehold 0.4.0.
+DROP TRIGGER IF EXISTS leasehold_fence_deleted;
 
 -- SQLite has no stored functions, so an insert into this view runs the check.
 CREATE VIEW IF NOT EXISTS leasehold_fence AS SELECT name, token FROM leasehold_fences;
 
-CREATE TRIGGER IF NOT EXISTS leasehold_fence_check INSTEAD OF INSERT ON leasehold_fence
+DROP TRIGGER IF EXISTS leasehold_fence_check;
+
+CREATE TRIGGER leasehold_fence_check INSTEAD OF INSERT ON leasehold_fence
 BEGIN
   SELECT RAISE(ABORT, 'stale fencing token: roll back, and acquire the lock again')
   WHERE coalesce(CAST(NEW.token AS INTEGER), 0) < coalesce(
     (SELECT token FROM leasehold_fences WHERE name = CAST(NEW.name AS TEXT)),
-    (SELECT token FROM leasehold_fence_floor)
+    (SELECT token FROM leasehold_fence_floor),
+    1
   );
   INSERT INTO leasehold_fences (name, token) VALUES (CAST(NEW.name AS TEXT), CAST(NEW.token AS INTEGER))
     ON CONFLICT (name) DO UPDATE SET token = excluded.token, used_at = CURRENT_TIMESTAMP;
-END;
-
-CREATE TRIGGER IF NOT EXISTS leasehold_fence_deleted AFTER DELETE ON leasehold_fences
-BEGIN
-  UPDATE leasehold_fence_floor SET token = max(token, OLD.token);
 END;

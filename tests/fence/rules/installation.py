@@ -1,0 +1,150 @@
+"""The fence works however it got into the database, and a failed installation leaves none that is weaker than it seems."""
+
+from __future__ import annotations
+
+import subprocess
+
+from zoo.chaos import ROOT
+
+from ..databases import FILES, OWNER, Database, Server
+from .steps import FUTURE, admits, assert_fences, install, install_trigger
+
+RELEASE_0_4_0 = "42da7c9d"
+DELETE_ALL = "DELETE FROM leasehold_fences"
+
+
+def output_of(*command: str) -> str:
+    return subprocess.run(command, cwd=ROOT, text=True, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, check=True).stdout
+
+
+def dump(server: Server, name: str, part: str) -> str:
+    """`part` is `schema` or `data`."""
+    if server.kind == "sqlite":
+        return server.run(name, ".schema" if part == "schema" else ".dump --data-only").stdout
+    if server.dialect == "postgresql":
+        return output_of("pg_dump", *server.login(OWNER), f"--{part}-only", name)
+    options = ["--no-data", "--routines"] if part == "schema" else ["--no-create-info", "--skip-triggers"]
+    program = ["mariadb-dump"] if server.kind == "mariadb" else ["mysqldump"]
+    return output_of(
+        *program, *server.login(OWNER), *options, "--no-tablespaces", *["--set-gtid-purged=OFF"] * (server.kind == "mysql"), name
+    )
+
+
+def is_callable(server: Server, name: str) -> bool:
+    db = Database(server, name)
+    try:
+        with db.transaction():
+            db.fence("probe", 1_000_000)
+    except db.error as error:
+        assert "does not exist" in str(error) or "no such table" in str(error), error
+        return False
+    return True
+
+
+def dumps_of_schema_and_data_restore_the_fence(server: Server, name: str) -> None:
+    db, _ = install(server, name)
+    assert_fences(db, 200)
+    assert admits(db, "other", 300)
+    empty, migrated = f"{name}_empty", f"{name}_migrated"
+    server.create_database(empty)
+    server.run_checked(empty, dump(server, name, "schema"))
+    assert_fences(Database(server, empty), 100)
+    server.create_database(migrated)
+    copy, _ = install(server, migrated)
+    db.sql(server.cleanup_sql(FUTURE))
+    assert admits(db, "kept", 400)
+    server.run_checked(migrated, dump(server, name, "data"))
+    assert not any(admits(copy, lock, token) for lock, token in [("account", 199), ("other", 299), ("kept", 399)])
+
+
+def each_schema_has_its_own_fence(server: Server, name: str) -> None:
+    if server.dialect != "postgresql":
+        return
+    public, tenant = install(server, name)
+    server.run_checked(name, f'CREATE SCHEMA "Tenant 1"; SET search_path = "Tenant 1", public;\n{server.file.read_text()}')
+    tenant.fence_sql = 'SELECT "Tenant 1".leasehold_fence(?, ?)'
+    assert admits(tenant, "account", 200)
+    tenant.sql('DELETE FROM "Tenant 1".leasehold_fences')
+    assert not admits(tenant, "account", 199)
+    assert_fences(public, 100)
+    with public.transaction():
+        public.sql("SET LOCAL search_path = ''")
+        assert public.sql("SELECT public.leasehold_fence('account', 101)") == 101
+        assert public.sql("SHOW search_path") == '""'
+
+
+def fence_outlives_the_account_that_installed_it(server: Server, name: str) -> None:
+    if server.dialect != "mysql":
+        return
+    server.create_user("installer")
+    server.administer(f"GRANT ALL ON {name}.* TO installer")
+    server.install(name, "installer")
+    server.administer("DROP USER installer")
+    assert_fences(Database(server, name), 100)
+
+
+def caller_needs_only_the_documented_rights(server: Server, name: str) -> None:
+    if server.kind == "sqlite":
+        return
+    db, _ = install(server, name)
+    server.create_user("caller")
+    if server.dialect == "mysql":
+        server.administer(f"GRANT EXECUTE ON {name}.* TO caller")
+    else:
+        db.sql("GRANT SELECT, INSERT, UPDATE ON leasehold_fences, leasehold_fence_floor TO caller")
+    caller = Database(server, name, "caller")
+    assert admits(caller, "account", 100) and not admits(caller, "account", 99)
+    db.sql(server.cleanup_sql(FUTURE))
+    assert not admits(caller, "account", 99) and admits(caller, "account", 100)
+
+
+def failed_installation_leaves_no_fence(server: Server, name: str) -> None:
+    if server.dialect == "mysql":
+        result = server.run(name, (FILES / "mysql.sql").read_text())
+        assert "ERROR 1419" in result.stderr
+        assert server.run(name, server.file.read_text()).returncode, "without --delimiter, the client splits the procedures"
+    else:
+        # A trigger of this kind cannot be created on a view.
+        server.run_checked(name, "CREATE VIEW leasehold_fences AS SELECT 1 AS token")
+        result = server.run(name, server.file.read_text())
+    assert result.returncode and not is_callable(server, name)
+
+
+def upgrade_from_0_4_0_keeps_all_tokens(server: Server, name: str) -> None:
+    released = output_of("git", "show", f"{RELEASE_0_4_0}:deploy/fence/{server.dialect}.sql")
+    installer = server.admin if server.dialect == "mysql" else OWNER
+    server.run_checked(name, released, installer)
+    db = Database(server, name)
+    assert admits(db, "deleted", 100)
+    db.sql(DELETE_ALL)
+    assert admits(db, "account", 200)
+    server.install(name, installer)
+    assert not admits(db, "deleted", 99) and not admits(db, "account", 199)
+    assert_fences(db, 201)
+    # mysql-owner.sql leaves the old trigger, which keeps working until mysql.sql replaces it.
+    assert_fences(db, 202, DELETE_ALL)
+    install_trigger(server, name)
+    assert_fences(db, 203, DELETE_ALL)
+    assert not admits(db, "deleted", 99) and admits(db, "deleted", 204)
+
+
+def owner_completes_a_failed_installation_of_0_4_0(server: Server, name: str) -> None:
+    if server.dialect != "mysql":
+        return
+    assert server.run(name, output_of("git", "show", f"{RELEASE_0_4_0}:deploy/fence/mysql.sql")).returncode
+    db = Database(server, name)
+    assert admits(db, "account", 100)
+    server.install(name)
+    assert not admits(db, "account", 99)
+    assert_fences(db, 100)
+
+
+RULES = [
+    dumps_of_schema_and_data_restore_the_fence,
+    each_schema_has_its_own_fence,
+    fence_outlives_the_account_that_installed_it,
+    caller_needs_only_the_documented_rights,
+    failed_installation_leaves_no_fence,
+    upgrade_from_0_4_0_keeps_all_tokens,
+    owner_completes_a_failed_installation_of_0_4_0,
+]
