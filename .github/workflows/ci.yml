@@ -30,6 +30,9 @@ jobs:
           # The interfaces are compared with those of the last release.
           fetch-depth: 0
       - uses: ./.github/actions/tools
+      # This replaces the runner's MySQL, which .ci/run would not remove.
+      - if: matrix.part == 'lints'
+        run: sudo apt-get update -qq && sudo apt-get install -qq -y mariadb-server-core mariadb-client
       - run: cp -a . "$CHECKOUT"
       # The key changes with the dependencies. The workspace's own crates are always built again.
       - uses: actions/cache@v4
