@@ -1,4 +1,4 @@
-"""Deposits under a lock. The arguments are the kind of database, its directory, and `fenced` or `unfenced`."""
+"""Deposits under a lock, with plain SQL. The arguments are the server's kind, directory and port, and the database."""
 
 from __future__ import annotations
 
@@ -11,33 +11,33 @@ from pathlib import Path
 
 from leasehold_client import LeaseholdError, Locks
 
-from .databases import Database
+from .databases import Database, Server
 
 
-def deposit(db: Database, token: int, is_fenced: bool) -> None:
+def deposit(db: Database, token: int) -> None:
     """Half of the deposits read and write in one transaction, and the others in two."""
     is_single = random.random() < 0.5
     with db.transaction() if is_single else nullcontext():
         with nullcontext() if is_single else db.transaction():
-            if is_fenced:
-                db.fence("account", token)
-            balance = db.sql("SELECT balance FROM account")
+            db.fence("account", token)
+            balance = db.sql("SELECT balance FROM accounts")
         time.sleep(0.01)
         with nullcontext() if is_single else db.transaction():
-            if is_fenced and not is_single:
+            if not is_single:
                 db.fence("account", token)
-            db.sql("UPDATE account SET balance = ?, deposits = deposits + 1", balance + 1)
+            db.sql("UPDATE accounts SET balance = ?", balance + 1)
+    print(balance + 1, flush=True)
 
 
-def main(kind: str, directory: str, form: str) -> None:
+def main(kind: str, directory: str, port: str, database: str) -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))
-    db, locks = Database(kind, Path(directory)), Locks()
+    db, locks = Database(Server(kind, Path(directory), int(port)), database), Locks()
     while True:
         try:
             with locks.lock("account") as lock:
-                deposit(db, lock.token, form == "fenced")
+                deposit(db, lock.token)
         except (LeaseholdError, db.error) as error:
-            print(error)
+            print("error:", error, file=sys.stderr)
 
 
 if __name__ == "__main__":

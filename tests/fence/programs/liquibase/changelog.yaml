@@ -1,0 +1,6 @@
+databaseChangeLog:
+  - changeSet:
+      id: fence
+      author: leasehold
+      changes:
+        - sqlFile: {path: fence.sql, endDelimiter: ';\n\n'}
