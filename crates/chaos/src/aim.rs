@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use super::groups::{Group, GroupId};
+use super::groups::{Group, GroupId, TAKEOVERS_MIN};
 use super::plan::{FORCE_RELEASE, FREEZE_HOLDER, FaultKind, FaultSet};
 use super::timeline::{Hold, Timeline};
-use super::verdict::TAKEOVERS_MIN;
 
 /// Where a force-release can replace it, an expiry takes at most this part of the run.
 const EXPIRIES_PER_RUN: u32 = 6;
@@ -24,10 +23,16 @@ const PRIORITY_MISSES_MAX: u32 = 2;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Budget<'a> {
     pub(super) faults: &'a FaultSet,
+    /// The time of the first grant, from which `duration` counts.
+    pub(super) start: Duration,
     pub(super) duration: Duration,
 }
 
 impl Budget<'_> {
+    pub(super) fn end(self) -> Duration {
+        self.start + self.duration
+    }
+
     /// A force-release leaves no reservation (M106), so it would break the guarantee of a minimum hold.
     pub(super) fn can_force(self, group: &Group) -> bool {
         self.faults.has(FORCE_RELEASE) && group.min_hold.is_zero() && !group.is_excluded
@@ -35,13 +40,13 @@ impl Budget<'_> {
 
     /// Returns whether the run has time for the locks of a group to expire.
     pub(super) fn can_await_expiry(self, group: &Group, now: Duration) -> bool {
-        now + group.expiry_time() < self.duration
+        now + group.expiry_time() < self.end()
             && (!self.can_force(group) || group.expiry_time() <= self.duration / EXPIRIES_PER_RUN)
     }
 
     /// Returns the fault to use on a group in place of `wanted`, or `None` if it could have no effect within the run.
     pub(super) fn fault_for(self, group: &Group, wanted: FaultKind, now: Duration) -> Option<FaultKind> {
-        if wanted == FORCE_RELEASE && !(self.can_force(group) && now + group.lock_delay < self.duration) {
+        if wanted == FORCE_RELEASE && !(self.can_force(group) && now + group.lock_delay < self.end()) {
             return self.fault_for(group, FREEZE_HOLDER, now);
         }
         let needs_expiry = wanted.needs_expiry();
@@ -58,7 +63,7 @@ impl Budget<'_> {
     ) -> Option<(GroupId, FaultKind)> {
         let candidates = timeline.groups.iter().filter_map(|(id, group)| {
             let kind = self.fault_for(group, wanted, now)?;
-            let can_wait = group.stale_holders >= TAKEOVERS_MIN || group.misses >= PRIORITY_MISSES_MAX;
+            let can_wait = group.evidence() >= TAKEOVERS_MIN || group.misses >= PRIORITY_MISSES_MAX;
             let aim = Aim { group: id, kind, fraction: 0.0, since: now };
             (!group.hold_times.is_empty() || aim.find(timeline, now).is_some()).then_some((
                 (can_wait, group.attack_time),
@@ -132,8 +137,8 @@ mod tests {
             let mut group = Group::default();
             group.has_writers = true;
             (group.ttl, group.min_hold, group.lock_delay) = (at(ttl), at(min_hold), at(lock_delay));
-            let budget = Budget { faults: &FaultSet::parse(faults).unwrap(), duration: at(60) };
-            assert_eq!(budget.fault_for(&group, wanted, at(1)), expected, "{faults} {group:?}");
+            let budget = Budget { faults: &FaultSet::parse(faults).unwrap(), start: at(100), duration: at(60) };
+            assert_eq!(budget.fault_for(&group, wanted, at(101)), expected, "{faults} {group:?}");
         }
     }
 
@@ -144,7 +149,7 @@ mod tests {
         timeline.log(10, "released", json!({ "token": 1 }));
         timeline.grant(0, 1, "leader", 2);
         let [busy, leader] = [1, 2].map(|token| timeline.holds[&token].group.unwrap());
-        let budget = Budget { faults: &FaultSet::parse("all").unwrap(), duration: at(60) };
+        let budget = Budget { faults: &FaultSet::parse("all").unwrap(), start: at(0), duration: at(60) };
         let next = |timeline: &Timeline, now| budget.next_group(timeline, FORCE_RELEASE, at(now)).unwrap().0;
         timeline.groups.get_mut(busy).attack_time = at(1);
         assert_eq!([0, 1].map(|now| next(&timeline, now)), [busy, leader]);

@@ -111,6 +111,7 @@ pub(super) fn record(
             let group = timeline.groups.get_mut(id);
             if is_representative && (!is_successor || group.hold_times.len() < HOLD_TIMES_MIN) {
                 group.record_hold_time(time);
+                group.is_released |= !timeline.is_stopping;
             }
             (timeline.last_released, timeline.copies[copy].last_progress) = (Some(token), now);
         }
@@ -138,6 +139,7 @@ fn count_grant(timeline: &mut Timeline, token: u64, now: Duration) -> Option<()>
     group.has_writers |= !hold.is_shared;
     (group.grants, group.ttl) = (group.grants + 1, group.ttl.max(hold.ttl));
     (timeline.last_delivered, timeline.copies[copy].last_progress) = (Some(token), now);
+    timeline.first_grant.get_or_insert(now);
     timeline.locks_taken += 1;
     Some(())
 }

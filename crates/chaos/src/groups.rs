@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use leasehold_cli::output::sanitize;
 
+/// Each group needs this much [evidence](Group::evidence) for the run to pass.
+pub(super) const TAKEOVERS_MIN: u64 = 3;
 /// If more names than this differ in just one word, that word is an id without digits, such as a user name.
 const SIBLINGS_MAX: usize = 32;
 const HOLD_TIMES_MAX: usize = 21;
@@ -26,6 +28,10 @@ pub(super) struct Group {
     pub(super) takeovers: u64,
     /// How often that holder ran afterward.
     pub(super) stale_holders: u64,
+    /// How often a stale holder then printed the fence's error. Counted only until `is_released` is set.
+    pub(super) rejections: u64,
+    /// Whether a holder has released a lock of its own accord, unlike a leader, which holds it until a fault or the end.
+    pub(super) is_released: bool,
     /// How often no other process got the lock of such a holder.
     pub(super) uncontended: u64,
     /// The longest of all grants.
@@ -53,6 +59,12 @@ impl Group {
         times.get(times.len() / 2).copied()
     }
 
+    /// Returns the number of stale holders that were at work. A lock that is released is held for the work. A leader also
+    /// holds its lock while it is idle, and from outside, its polling and logging look like work.
+    pub(super) fn evidence(&self) -> u64 {
+        if self.is_released { self.stale_holders } else { self.rejections }
+    }
+
     pub(super) fn record_hold_time(&mut self, time: Duration) {
         self.hold_times.push_front(time);
         self.hold_times.truncate(HOLD_TIMES_MAX);
@@ -68,6 +80,8 @@ impl Group {
         self.grants += other.grants;
         self.takeovers += other.takeovers;
         self.stale_holders += other.stale_holders;
+        self.rejections += other.rejections;
+        self.is_released |= other.is_released;
         self.uncontended += other.uncontended;
         self.ttl = self.ttl.max(other.ttl);
         self.min_hold = self.min_hold.max(other.min_hold);

@@ -10,12 +10,12 @@ use tokio::time::{sleep, timeout};
 
 use super::NODES;
 use super::aim::Budget;
+use super::groups::TAKEOVERS_MIN;
 use super::network::{Conditions, Network, Party};
 use super::operator::Operator;
 use super::plan::{FORCE_RELEASE, FaultKind, NodeFault, Step, plan};
 use super::program::Copy;
 use super::timeline::{Fault, Recorder, Target, Timeline};
-use super::verdict::TAKEOVERS_MIN;
 
 /// The first fault waits for this many holds to end, or for the margin. That shows how long a hold lasts, and what
 /// goes wrong without any fault.
@@ -43,7 +43,7 @@ pub(super) struct Injector<'a> {
 impl Injector<'_> {
     /// Injects faults until shortly before the end of the run. If this is canceled, call [`Self::heal`].
     pub(super) async fn follow_plan(&mut self, seed: u64) -> Result<(), Failure> {
-        let (recorder, Budget { faults, duration }) = (self.recorder, self.budget);
+        let (recorder, Budget { faults, start, duration }) = (self.recorder, self.budget);
         let margin = MARGIN_MAX.min(duration / 10);
         let has_warmed_up =
             |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
@@ -59,7 +59,7 @@ impl Injector<'_> {
                 && (faults.0.len() == 1 || self.is_force_release_due(force_time <= other_time + HEAD_START));
             let Some(step) = (if is_forced { force_releases.next() } else { others.next() }) else { return Ok(()) };
             let pause = if is_forced { Duration::ZERO } else { step.pause };
-            if started + pause + margin >= duration {
+            if started + pause + margin >= start + duration {
                 return Ok(());
             }
             sleep(pause).await;
@@ -75,7 +75,8 @@ impl Injector<'_> {
         self.recorder.read(|timeline| {
             let mut groups = timeline.groups.iter().map(|(_, group)| group);
             groups.any(|group| {
-                let lacks_takeovers = group.stale_holders < TAKEOVERS_MIN && now < self.budget.duration * 2 / 3;
+                let lacks_takeovers =
+                    group.evidence() < TAKEOVERS_MIN && now < self.budget.start + self.budget.duration * 2 / 3;
                 (has_turn || lacks_takeovers) && self.budget.fault_for(group, FORCE_RELEASE, now).is_some()
             })
         })
@@ -145,13 +146,13 @@ impl Injector<'_> {
             self.cluster.wait_for_leader(&Dialer::tcp()).await?;
         }
         self.end_fault();
+        self.set(Conditions::heal);
         Ok(())
     }
 
     pub(super) fn end_fault(&self) {
         self.recorder
             .update(|timeline, now| _ = timeline.faults.last_mut().map(|fault| fault.ended.get_or_insert(now)));
-        self.set(Conditions::heal);
     }
 
     async fn strike_node(&mut self, fault: NodeFault, is_leader: bool, step: Step) -> Result<(), Failure> {

@@ -24,6 +24,7 @@ mod warnings;
 mod watchdog;
 
 use std::collections::VecDeque;
+use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -62,6 +63,8 @@ use self::verdict::{CheckResult, Run, count};
 pub const GRANT_LOG_TARGET: &str = "leasehold::grants";
 const NODES: u64 = 3;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
+/// The copies have this long to take their first lock, or `--duration` if that is longer.
+const FIRST_GRANT_WAIT_MIN: Duration = Duration::from_secs(30);
 /// The run ends early once every copy has failed this often before any has taken a lock.
 const FAILED_STARTS_MAX: usize = 3;
 /// How long the log lines of the last releases may take.
@@ -73,7 +76,7 @@ pub struct ChaosArgs {
     /// Number of copies of CMD; one that exits is started again
     #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=32))]
     copies: u8,
-    /// How long the copies run
+    /// How long the copies run after the first grant; the wait for that grant is limited to the same time, but at least 30s
     #[arg(long, default_value = "60s", value_name = "DUR", value_parser = parse_nonzero_duration)]
     duration: Duration,
     /// Fixes the order of the faults, their nodes and their moments within a hold (default: random)
@@ -107,7 +110,7 @@ pub fn help() -> String {
         "Faults:\n{}\n\nCMD gets LEASEHOLD_COPY (its number, from 1), LEASEHOLD_ENDPOINTS, LEASEHOLD_HTTP, \
          LEASEHOLD_REDIS_URL, LEASEHOLD_REDIS_SENTINELS, DAPR_GRPC_ENDPOINT and DAPR_HTTP_ENDPOINT. Other LEASEHOLD_ \
          variables are removed.\n\nExit code: 0 passed; 1 failed; 2 inconclusive, because no lock was taken, or one had too few \
-         takeovers.",
+         takeovers of a working holder.",
         faults.join("\n")
     )
 }
@@ -188,15 +191,26 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     }
     recorder.start_clock();
     let stop = CancellationToken::new();
-    let (operator, budget) =
-        (&Operator::new(cluster.endpoints()), Budget { faults: &args.faults, duration: args.duration });
-    let injector =
-        Injector { cluster: &mut cluster, network: &network, copies: &copies, recorder: &recorder, operator, budget };
+    let operator = &Operator::new(cluster.endpoints());
     let run_copies =
         async { try_join_all(copies.iter().map(|copy| copy.keep_running(&recorder, &stop))).await.map_err(failed) };
     let run_faults = async {
-        inject_faults(injector, seed, interrupt).await?;
+        let first_grant = wait_for_first_grant(&recorder, args.duration.max(FIRST_GRANT_WAIT_MIN));
+        if let Some(start) = interrupt.run_until_cancelled(first_grant).await.flatten() {
+            recorder.print_progress("a copy has taken the first lock");
+            let budget = Budget { faults: &args.faults, start, duration: args.duration };
+            let injector = Injector {
+                cluster: &mut cluster,
+                network: &network,
+                copies: &copies,
+                recorder: &recorder,
+                operator,
+                budget,
+            };
+            inject_faults(injector, seed, interrupt).await?;
+        }
         recorder.print_progress("stopping the copies");
+        recorder.update(|timeline, _| timeline.is_stopping = true);
         stop.cancel();
         Ok(recorder.now())
     };
@@ -225,43 +239,50 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     })
 }
 
+/// Returns the time of the first grant, unless the program keeps failing or `limit` passes.
+async fn wait_for_first_grant(recorder: &Recorder, limit: Duration) -> Option<Duration> {
+    tokio::select! {
+        biased;
+        time = recorder.wait_for(|timeline| timeline.first_grant) => Some(time),
+        () = recorder.wait_for(|timeline| cannot_start(timeline).then_some(())) => None,
+        () = sleep(limit) => None,
+        never = print_totals(recorder) => match never {},
+    }
+}
+
+async fn print_totals(recorder: &Recorder) -> Infallible {
+    loop {
+        sleep(PROGRESS_INTERVAL).await;
+        let (locks, takeovers) = recorder
+            .read(|timeline| (timeline.locks_taken, timeline.groups.iter().map(|(_, group)| group.takeovers).sum()));
+        recorder.print_progress(&format!("{} taken, {}", count(locks, "lock"), count(takeovers, "takeover")));
+    }
+}
+
 /// Follows the plan until the run's time is up, and leaves everything healed.
 async fn inject_faults(mut injector: Injector<'_>, seed: u64, interrupt: &CancellationToken) -> Result<(), Failure> {
     let (recorder, operator, budget) = (injector.recorder, injector.operator, injector.budget);
     let follow_plan = async {
-        recorder.wait_for(|timeline| timeline.last_delivered).await;
-        recorder.print_progress("a copy has taken the first lock");
         injector.follow_plan(seed).await?;
         std::future::pending().await
-    };
-    let print_progress = async {
-        loop {
-            sleep(PROGRESS_INTERVAL).await;
-            let (locks, takeovers) = recorder.read(|timeline| {
-                (timeline.locks_taken, timeline.groups.iter().map(|(_, group)| group.takeovers).sum())
-            });
-            recorder.print_progress(&format!("{} taken, {}", count(locks, "lock"), count(takeovers, "takeover")));
-        }
     };
     let result = tokio::select! {
         biased;
         () = sleep(budget.duration) => Ok(()),
         () = interrupt.cancelled() => Ok(()),
         result = follow_plan => result,
-        () = recorder.wait_for(|timeline| cannot_start(timeline).then_some(())) => Ok(()),
-        never = print_progress => never,
+        never = print_totals(recorder) => match never {},
         never = watchdog::run(recorder, operator, budget) => match never {},
     };
     result.and(injector.heal().await)
 }
 
-/// Returns whether the program keeps failing before it takes a lock.
+/// Returns whether every copy keeps failing.
 fn cannot_start(timeline: &Timeline) -> bool {
-    timeline.locks_taken == 0
-        && timeline.copy_records().all(|(_, copy)| {
-            let failures = copy.executions.iter().filter(|execution| execution.exit.is_some_and(|(_, code)| code != 0));
-            failures.count() >= FAILED_STARTS_MAX
-        })
+    timeline.copy_records().all(|(_, copy)| {
+        let failures = copy.executions.iter().filter(|execution| execution.exit.is_some_and(|(_, code)| code != 0));
+        failures.count() >= FAILED_STARTS_MAX
+    })
 }
 
 async fn run_check(line: &str, cluster: &LocalCluster) -> io::Result<CheckResult> {

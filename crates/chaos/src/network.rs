@@ -37,6 +37,8 @@ pub(super) enum Party {
 pub(super) struct Conditions {
     /// A copy that reaches no node, or a node that reaches no other node. Its traffic is held back, as by TCP.
     pub(super) isolated: Option<Party>,
+    /// A process whose traffic is held back in the same way, so that it does not learn of a force-release.
+    pub(super) uninformed: Option<Requester>,
     pub(super) copy_delay: Duration,
     pub(super) peer_delay: Duration,
     /// The nodes that a load balancer's health check would exclude.
@@ -128,7 +130,7 @@ impl Network {
                 let unready = conditions.borrow().unready_nodes.clone();
                 let ready: Vec<_> = nodes.iter().filter(|(id, _)| !unready.contains(id)).collect();
                 let (node, address) = **ready.choose(&mut rand::rng()).unwrap_or(&&nodes[0]);
-                let link = Link { source, node, conditions: conditions.clone(), copy: copy.clone() };
+                let link = Link { source, node, conditions: conditions.clone(), copy: copy.clone(), requester: None };
                 tokio::spawn(link.run(client, address));
             }
         });
@@ -153,7 +155,7 @@ struct CopyProxy {
 
 impl CopyProxy {
     /// Records which process has opened `client`. Call this before its first request reaches the node.
-    async fn identify(&self, client: &TcpStream, node: &TcpStream) -> io::Result<()> {
+    async fn identify(&self, client: &TcpStream, node: &TcpStream) -> io::Result<Requester> {
         let (source, destination) = (client.peer_addr()?.port(), client.local_addr()?.port());
         let tree = *self.processes.borrow();
         let find =
@@ -161,7 +163,7 @@ impl CopyProxy {
         let requester = Requester { copy: self.copy, process: tokio::task::spawn_blocking(find).await? };
         let ports = (node.local_addr()?.port(), node.peer_addr()?.port());
         self.requesters.lock().unwrap_or_else(PoisonError::into_inner).insert(ports, requester);
-        Ok(())
+        Ok(requester)
     }
 }
 
@@ -171,11 +173,12 @@ struct Link {
     node: u64,
     conditions: watch::Receiver<Conditions>,
     copy: Option<Arc<CopyProxy>>,
+    requester: Option<Requester>,
 }
 
 impl Link {
     /// Any error closes both sides.
-    async fn run(self, mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
+    async fn run(mut self, mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
         if self.is_cut(&self.conditions.borrow()) {
             // A connection cannot be established across a partition, so nothing that was sent on it may arrive.
             self.wait_until(|conditions| !self.is_cut(conditions)).await;
@@ -183,7 +186,7 @@ impl Link {
         }
         let mut node = TcpStream::connect(address).await?;
         if let Some(copy) = &self.copy {
-            copy.identify(&client, &node).await?;
+            self.requester = Some(copy.identify(&client, &node).await?);
         }
         client.set_nodelay(true).and(node.set_nodelay(true))?;
         let resets = |conditions: &Conditions| match self.source {
@@ -229,6 +232,7 @@ impl Link {
         conditions
             .isolated
             .is_some_and(|party| party == self.source || (is_peer_link && party == Party::Node(self.node)))
+            || (self.requester.is_some() && conditions.uninformed == self.requester)
     }
 
     async fn wait_until(&self, condition: impl FnMut(&Conditions) -> bool) {

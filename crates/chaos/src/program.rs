@@ -170,9 +170,10 @@ impl Copy {
         while !stop.is_cancelled() {
             let execution = Execution { started: recorder.now(), exit: None };
             recorder.update(|timeline, _| timeline.copies[self.number].executions.push(execution));
-            let on_line = |line| {
+            let on_line = |line: String| {
                 let mut is_recorded = false;
                 recorder.timeline.send_if_modified(|timeline| {
+                    timeline.count_rejection(self.number, &line);
                     is_recorded = timeline.copies[self.number].push_line(recorder.now(), line);
                     false
                 });

@@ -25,6 +25,9 @@ const BLOCKED_PERIODS_MAX: u32 = 2;
 /// After a force-release, the holder's child processes resume up to this much before it. Otherwise a supervisor such as
 /// `leasehold lock` usually stops them before they write, although it may need twice as long in production.
 const WORKER_HEAD_START: Duration = Duration::from_millis(250);
+/// A leader learns of a force-release up to this long after it resumes. One that works continuously reaches its fence by then,
+/// even if it was frozen between two transactions, and checks its lock before each.
+const UNINFORMED_TIME: Duration = Duration::from_secs(1);
 /// The number of force-releases that are printed. There can be ten per second.
 const PRINTED_FORCE_RELEASES: usize = 3;
 
@@ -82,6 +85,7 @@ impl Injector<'_> {
             if let Some(tree) = self.copies[holder.copy - 1].tree().filter(|_| is_open) {
                 let frozen = tree.freeze(holder.process);
                 let is_hit = if aim.kind == FORCE_RELEASE {
+                    self.set(|conditions| conditions.uninformed = (!group.is_released).then_some(holder));
                     // This may be the group's first grant with a minimum hold.
                     recorder.read(|timeline| self.budget.can_force(timeline.groups.get(aim.group)))
                         && self.operator.force_release(&hold).await
@@ -91,6 +95,7 @@ impl Injector<'_> {
                 if is_hit {
                     return Some(Victim { hold, copy: holder.copy, frozen, frozen_at });
                 }
+                self.set(|conditions| conditions.uninformed = None);
             }
             (aim.fraction, aim.since) = (aim.fraction * 0.8, recorder.now());
         }
@@ -170,12 +175,18 @@ impl Injector<'_> {
         recorder
             .update(|timeline, now| holds.iter().for_each(|token| _ = count_takeover(timeline, now, &victim, *token)));
         self.end_fault();
+        self.set(|conditions| conditions.isolated = None);
         if is_forced && victim.frozen.resume_except(hold.holder().and_then(|holder| holder.process)) {
             sleep_precisely(work.min(WORKER_HEAD_START)).await;
         }
+        let copy = victim.copy;
         drop(victim);
         // The stale holder and its successor finish their work undisturbed.
         sleep_precisely(group.typical_hold().unwrap_or_default()).await;
+        if self.network.conditions.borrow().uninformed.is_some() {
+            let rejection = recorder.wait_for(|timeline| timeline.copies[copy].stale_token.is_none().then_some(()));
+            let _is_not_rejected_yet = timeout(UNINFORMED_TIME, rejection).await;
+        }
     }
 
     /// Force-releases what else keeps a successor out: later grants of the lock to the victim's other threads, and, if
@@ -225,6 +236,9 @@ fn count_takeover(timeline: &mut Timeline, now: Duration, victim: &Victim, token
     group.takeovers += u64::from(is_taken);
     group.stale_holders += u64::from(is_taken && is_running);
     group.uncontended += u64::from(!is_taken && token == victim.hold.token);
+    if is_taken && is_running && !group.is_released {
+        timeline.copies[victim.copy].stale_token = Some(token);
+    }
     Some(())
 }
 

@@ -17,6 +17,8 @@ use super::watchdog::Stall;
 const HOLDS_MAX: usize = 400_000;
 /// How long after a fault in the network a request can still fail or get lost.
 const SETTLING_TIME: Duration = Duration::from_millis(500);
+/// What every fence in `deploy/fence` and docs/protect-your-data.md raises.
+pub(super) const FENCE_ERROR: &str = "stale fencing token";
 const LINES_PER_SECOND_MAX: usize = 100;
 const LINES_PER_COPY_MAX: usize = 20_000;
 
@@ -126,6 +128,8 @@ pub(super) struct CopyRecord {
     pub(super) omitted_lines: u64,
     /// When the copy last received or released a lock.
     pub(super) last_progress: Duration,
+    /// The token with which the copy last ran as a stale leader, until it prints [`FENCE_ERROR`].
+    pub(super) stale_token: Option<u64>,
 }
 
 impl CopyRecord {
@@ -164,6 +168,10 @@ pub(super) struct Timeline {
     pub(super) kept_count: usize,
     /// The number of holds that a copy received.
     pub(super) locks_taken: u64,
+    /// When a copy first received one.
+    pub(super) first_grant: Option<Duration>,
+    /// Whether the run is over, so that leaders release their locks, too.
+    pub(super) is_stopping: bool,
     pub(super) last_delivered: Option<u64>,
     /// The token of the last hold that a copy released.
     pub(super) last_released: Option<u64>,
@@ -201,6 +209,17 @@ impl Timeline {
     /// Records that the current fault has hit the holder of this hold.
     pub(super) fn mark_as_hit(&mut self, token: u64) {
         self.holds.entry(token).and_modify(|hold| hold.fault = self.faults.len().checked_sub(1));
+    }
+
+    /// Counts a line of a copy's output if it shows that the fence has rejected a stale leader. Once several groups have
+    /// had takeovers, the error may be about any of them, so the line must also have the token.
+    pub(super) fn count_rejection(&mut self, copy: usize, line: &str) -> Option<()> {
+        let token = self.copies[copy].stale_token.take_if(|token| {
+            let groups = self.groups.iter().filter(|(_, group)| group.takeovers > 0);
+            line.contains(FENCE_ERROR) && (groups.count() == 1 || line.contains(&token.to_string()))
+        })?;
+        self.groups.get_mut(self.holds.get(&token)?.group?).rejections += 1;
+        Some(())
     }
 
     /// Returns whether a fault other than a freeze happened during an open hold. The holder may then have failed to

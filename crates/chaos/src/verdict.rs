@@ -7,16 +7,14 @@ use leasehold_cli::output::{format_duration, to_millis};
 use serde::Serialize;
 
 use super::aim::Budget;
-use super::groups::Group;
+use super::groups::{Group, TAKEOVERS_MIN};
 use super::plan::{FaultKind, FaultSet};
-use super::timeline::{Fault, Hold, Target, Timeline};
+use super::timeline::{FENCE_ERROR, Fault, Hold, Target, Timeline};
 use super::warnings::describe_cycle;
 use super::watchdog::Stall;
 
 /// How long after its end a fault can still cost a lease or fail a request.
 pub(super) const AFTEREFFECTS: Duration = Duration::from_secs(2);
-/// Each group needs this many takeovers for the run to pass.
-pub(super) const TAKEOVERS_MIN: u64 = 3;
 /// The number of losses to report beside those that a fault was aimed at. Some programs let every lease expire.
 const OTHER_LOSSES_MAX: usize = 100;
 /// The recommended length of a run, in multiples of the time that one takeover needs.
@@ -120,7 +118,7 @@ impl<'a> Run<'a> {
             _ if self.timeline.locks_taken == 0 => (
                 Outcome::Inconclusive,
                 "no copy took a lock: the program must run, and take its addresses from LEASEHOLD_HTTP, \
-                 LEASEHOLD_ENDPOINTS, LEASEHOLD_REDIS_URL or DAPR_GRPC_ENDPOINT"
+                 LEASEHOLD_ENDPOINTS, LEASEHOLD_REDIS_URL or DAPR_GRPC_ENDPOINT; if it starts slowly, raise --duration"
                     .to_owned(),
             ),
             // As a shell reports them: not executable, not found, and killed.
@@ -134,7 +132,10 @@ impl<'a> Run<'a> {
             _ if !untested.is_empty() => {
                 let more = (untested.len() > 3).then(|| format!(" and {} more", untested.len() - 3));
                 let names = untested[..untested.len().min(3)].join(", ") + &more.unwrap_or_default();
-                (Outcome::Inconclusive, format!("fewer than {TAKEOVERS_MIN} takeovers of {names}"))
+                (
+                    Outcome::Inconclusive,
+                    format!("fewer than {TAKEOVERS_MIN} takeovers of {names} are known to have hit a working holder"),
+                )
             }
             _ if !self.faults.0.is_empty() && !self.timeline.faults.iter().any(counts) => {
                 (Outcome::Inconclusive, "no fault had its full effect on a holder: run for longer".to_owned())
@@ -163,7 +164,7 @@ impl<'a> Run<'a> {
 
     /// Returns the takeovers that test a group. A holder that was only cut off may rightly have exited in time.
     pub(super) fn evidence(&self, group: &Group) -> u64 {
-        if self.faults.0.iter().any(|kind| kind.is_freeze()) { group.stale_holders } else { group.takeovers }
+        if self.faults.0.iter().any(|kind| kind.is_freeze()) { group.evidence() } else { group.takeovers }
     }
 
     /// Returns why a group has too few takeovers, and how to get more.
@@ -172,9 +173,11 @@ impl<'a> Run<'a> {
         if !needs_takeovers || group.is_excluded || self.evidence(group) >= TAKEOVERS_MIN {
             return None;
         }
-        let can_force = Budget { faults: self.faults, duration: self.stopped }.can_force(group);
+        let start = self.timeline.first_grant.unwrap_or_default();
+        let budget = Budget { faults: self.faults, start, duration: self.stopped.saturating_sub(start) };
+        let can_force = budget.can_force(group);
         let takeover_time = round_up(if can_force { group.lock_delay } else { group.expiry_time() });
-        let is_too_short = takeover_time * TAKEOVERS_PER_RUN > self.stopped;
+        let is_too_short = takeover_time * TAKEOVERS_PER_RUN > budget.duration;
         let [ttl, min_hold, lock_delay, needed] =
             [round_up(group.ttl), group.min_hold, group.lock_delay, takeover_time * TAKEOVERS_PER_RUN]
                 .map(format_duration);
@@ -183,6 +186,16 @@ impl<'a> Run<'a> {
             "it was only held in shared mode: add a writer".to_owned()
         } else if !can_force && !can_expire {
             format!("its minimum hold of {min_hold} rules out a force-release: add freeze-holder to --faults")
+        } else if !group.is_released && group.stale_holders >= TAKEOVERS_MIN {
+            let has_others = self.timeline.groups.iter().filter(|(_, group)| group.takeovers > 0).count() > 1;
+            let token = if has_others { " and the token on one line" } else { "" };
+            format!(
+                "it is held until a fault, so its holders may have been idle. A takeover counts if the stale holder \
+                 prints \"{FENCE_ERROR}\"{token}, and {} of {} did. For this test, make the holder work continuously, \
+                 for example with a job every 100 ms, fence the job, and print the fence's error. Or acquire and \
+                 release the lock for each job",
+                group.rejections, group.stale_holders
+            )
         } else if is_too_short && !group.min_hold.is_zero() {
             format!(
                 "its minimum hold of {min_hold} rules out a force-release, and its TTL is {ttl}: shorten both for \
@@ -195,7 +208,7 @@ impl<'a> Run<'a> {
         } else if group.uncontended > 0 {
             let fewer_ids = if group.pattern.contains('*') { "use fewer different ids, " } else { "" };
             format!("no other process took it from a frozen holder: {fewer_ids}take it more often, or add copies")
-        } else if group.hold_times.is_empty() && group.takeovers > 0 {
+        } else if !group.is_released && group.takeovers > 0 {
             "it is held until a fault, so it is hit less and less often: run for longer".to_owned()
         } else {
             format!("it was granted {}: take it more often, or run for longer", count(group.grants, "time"))
@@ -285,6 +298,38 @@ mod tests {
             change(&mut timeline);
             let (outcome, reason, ..) = judge(&timeline, exit_code);
             assert!(outcome == expected && reason.contains(text), "{outcome:?}: {reason}");
+        }
+    }
+
+    #[test]
+    fn takeover_of_a_leader_counts_only_if_the_stale_holder_prints_the_error_of_its_own_fence() {
+        // Each of three stale holders prints the line twice. `#` stands for its token.
+        for (printing_copy, line, other_takeovers, rejections) in [
+            (1, "error: stale fencing token: roll back", 0, 3),
+            (1, "lost jobs under token #", 0, 0),
+            (2, "stale fencing token #", 0, 0),
+            (1, "stale fencing token", 3, 0),
+            (1, "stale fencing token #", 3, 3),
+        ] {
+            let mut timeline = ordinary_run();
+            group(&mut timeline).takeovers = other_takeovers;
+            for token in 100..103 {
+                timeline.grant(59_000, 1, "jobs", token);
+                timeline.log(59_000, "lost", json!({ "token": token }));
+                let leader = timeline.groups.get_mut(timeline.holds[&token].group.unwrap());
+                (leader.takeovers, leader.stale_holders) = (leader.takeovers + 1, leader.stale_holders + 1);
+                timeline.copies[1].stale_token = Some(token);
+                for _ in 0..2 {
+                    timeline.count_rejection(printing_copy, &line.replace('#', &token.to_string()));
+                }
+            }
+            // The last leader releases the lock when it is stopped.
+            timeline.grant(59_000, 2, "jobs", 103);
+            timeline.is_stopping = true;
+            timeline.log(60_010, "released", json!({ "token": 103 }));
+            assert_eq!(timeline.groups.get(timeline.holds[&103].group.unwrap()).evidence(), rejections, "{line}");
+            let expected = if rejections == 3 { Outcome::Passed } else { Outcome::Inconclusive };
+            assert_eq!(judge(&timeline, Some(0)).0, expected, "{line}");
         }
     }
 

@@ -138,6 +138,59 @@ fn each_group_is_attacked_or_listed_with_its_reason() {
     assert!(report["advice"].to_string().contains("add --exclude daily"), "{report}");
 }
 
+/// Takes longer than 5 s: takeovers are reported every 10 s.
+#[test]
+fn idle_leader_does_not_pass_however_busy_it_looks() {
+    let program = ["leasehold", "lock", "jobs", "--", "sh", "-c", "while sleep 0.02; do echo alive | tee -a log; done"];
+    let workspace = Workspace::new();
+    let mut chaos = workspace.chaos(&[UNTIL_STOPPED, "--faults=force-release", "--check=true", "-ojson"], &program);
+    let report = run_until(&mut chaos, |progress| takeovers(progress) >= 4).json();
+    assert!(report["groups"][0]["stale_holders"].as_u64() >= Some(3) && report["result"] == "inconclusive", "{report}");
+    assert!(report["advice"].to_string().contains("make the holder work continuously"), "{report}");
+}
+
+/// Takes longer than 5 s: each takeover takes over a second. The leader checks its lock right before the fence, so it gets
+/// that far only while it has not learned of the force-release.
+#[test]
+fn leader_passes_once_its_fence_has_rejected_three_stale_holders() {
+    let script = "
+import sys, time
+from leasehold_client import Locks
+with Locks().lock('jobs') as lock:
+    print(lock.token, file=open('tokens', 'a'), flush=True)
+    while True:
+        time.sleep(0.05)
+        time.sleep(0.1)  # A freeze cuts only one of the sleeps short.
+        lock.check()
+        if lock.token < max(map(int, open('tokens'))):
+            print('stale fencing token')
+            print(file=open('rejections', 'a'), flush=True)
+            sys.exit()";
+    if !has_python() {
+        return;
+    }
+    let workspace = Workspace::new();
+    let flags = [UNTIL_STOPPED, "--faults=force-release", "--check=true"];
+    let rejections = || fs::read(workspace.dir.path().join("rejections")).unwrap_or_default().len();
+    let mut chaos = workspace.chaos(&flags, &["python3", "-c", script]);
+    let output = run_until(&mut chaos, |progress| rejections() >= 3 || takeovers(progress) >= 10).stdout;
+    assert!(output.contains("held until a fault") && output.ends_with("PASSED: the check succeeded\n"), "{output}");
+}
+
+/// Takes longer than 5 s: the wait for the first grant lasts for 30 s.
+#[test]
+fn duration_starts_at_the_first_grant_which_is_not_awaited_forever() {
+    let workspace = Workspace::new();
+    let start = |script| {
+        let flags = ["--duration=1s", "--copies=1", "--faults=none"];
+        BackgroundProcess::start(&mut workspace.chaos(&flags, &["sh", "-c", script]))
+    };
+    let runs = ["sleep 2; exec leasehold lock a -- sleep 1000", "exec sleep 1000"].map(start);
+    let [slow, never] = runs.map(BackgroundProcess::wait);
+    assert_eq!((slow.code, never.code), (0, 2), "{slow:?} {never:?}");
+    assert!(never.stdout.contains("if it starts slowly, raise --duration"), "{never:?}");
+}
+
 /// Takes longer than 5 s: a deadlock must last for ten times as long as a hold.
 #[test]
 fn deadlock_fails_the_run_even_without_faults() {
@@ -249,28 +302,17 @@ fn no_process_survives_the_tool_even_if_it_is_frozen() {
 fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
     // Reading endless output takes a whole core from the other tests, so only one run prints it.
     let (endless, brief) = ("yes '<script>'", "echo '<script>'; sleep 1000");
-    let run_all = |duration| {
-        let workspace = Workspace::new();
-        let start = |faults, check, script| {
-            let flags = [duration, "--copies=1", "--seed=1", "--faults", faults, "--check", check];
-            BackgroundProcess::start(
-                &mut workspace.chaos(&flags, &["leasehold", "lock", "a", "--", "sh", "-c", script]),
-            )
-        };
-        let runs = [
-            start("delay", "true", endless),
-            start("delay", "echo wrong sum; false", brief),
-            start("freeze-holder", "true", brief),
-        ];
-        (runs.map(BackgroundProcess::wait), workspace)
+    let workspace = Workspace::new();
+    let start = |faults, check, script| {
+        let flags = ["--duration=10s", "--copies=1", "--seed=1", "--faults", faults, "--check", check];
+        BackgroundProcess::start(&mut workspace.chaos(&flags, &["leasehold", "lock", "a", "--", "sh", "-c", script]))
     };
-    // On a busy machine, a copy can take its lock too late for any fault. No duration exceeds the TTL.
-    let is_too_short = |[first, second, third]: &[RunOutput; 3]| {
-        [first, second].iter().any(|run| run.stdout.contains(" 0 of 0 faults")) || third.stdout.contains("no copy took")
-    };
-    let mut attempts = ["--duration=10s", "--duration=20s", "--duration=30s"].into_iter().map(run_all);
-    let ([passed, failed, inconclusive], workspace) =
-        attempts.find(|(runs, _)| !is_too_short(runs)).expect("no fault was injected within 30 s");
+    let runs = [
+        start("delay", "true", endless),
+        start("delay", "echo wrong sum; false", brief),
+        start("freeze-holder", "true", brief),
+    ];
+    let [passed, failed, inconclusive] = runs.map(BackgroundProcess::wait);
     assert_eq!((passed.code, failed.code, inconclusive.code), (0, 1, 2), "{passed:?} {failed:?} {inconclusive:?}");
     assert!(failed.stdout.contains("  wrong sum\n") && failed.stdout.contains("--check 'echo wrong sum; false' --"));
     assert!(
