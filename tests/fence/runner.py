@@ -110,7 +110,7 @@ def check_worker(name: str, db: Database, directory: Path, worker: list[str], ta
     fenced = Run(db, directory, worker)
     fenced.until(has_evidence)
     print(f"{db.server.kind}, {name}, fenced: {fenced}", flush=True)
-    assert fenced.count_lost() == 0
+    assert fenced.count_lost() == 0, f"acknowledged {sorted(fenced.acknowledged())}, stored {db.sql('SELECT balance FROM accounts')}"
     assert not any("deadlock" in error.lower() for error in fenced.errors)
 
     # The same worker must lose a deposit if the fence does nothing.

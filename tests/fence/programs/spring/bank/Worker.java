@@ -74,7 +74,10 @@ public class Worker {
   }
 
   public static void main(String[] args) throws InterruptedException {
-    var bank = SpringApplication.run(Worker.class, "--spring.datasource.url=${DATABASE_URL}").getBean(Bank.class);
+    var application = new SpringApplication(Worker.class);
+    // On SIGTERM, the hook would close Hibernate under this loop, and a commit would then succeed without a flush.
+    application.setRegisterShutdownHook(false);
+    var bank = application.run("--spring.datasource.url=${DATABASE_URL}").getBean(Bank.class);
     for (boolean isSingle = false; ; isSingle = !isSingle) {
       try {
         if (isSingle) {
