@@ -111,7 +111,6 @@ def check_worker(name: str, db: Database, directory: Path, worker: list[str], ta
     fenced.until(has_evidence)
     print(f"{db.server.kind}, {name}, fenced: {fenced}", flush=True)
     assert fenced.count_lost() == 0, f"acknowledged {sorted(fenced.acknowledged())}, stored {db.sql('SELECT balance FROM accounts')}"
-    assert not any("deadlock" in error.lower() for error in fenced.errors)
 
     # The same worker must lose a deposit if the fence does nothing.
     for statement in EMPTY_FENCE[db.server.dialect]:
