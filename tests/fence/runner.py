@@ -8,10 +8,10 @@ import re
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 from collections import Counter
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from zoo import chaos
@@ -72,9 +72,10 @@ class Run:
         db.sql("UPDATE accounts SET balance = 0")
         flags = ["--duration=15m", "--faults=force-release", f"--copies={COPIES}"]
         floor_table = "leasehold_fence_buckets" if server.dialect == "mysql" else "leasehold_fence_floor"
-        with chaos.start(self.directory, flags, [*REDIRECT, *self.worker]) as process:
-            follower = threading.Thread(target=self.follow_progress, args=[process])
-            follower.start()
+        with chaos.start(self.directory, flags, [*REDIRECT, *self.worker]) as process, ThreadPoolExecutor() as readers:
+            assert process.stdout
+            report = readers.submit(process.stdout.read)
+            readers.submit(self.follow_progress, process)
             try:
                 while not is_done():
                     assert process.poll() is None, f"the run ended first: {self.takeovers} takeovers, {self.count_errors()}"
@@ -86,10 +87,7 @@ class Run:
                 # Stopping the copies causes more.
                 self.errors = self.count_errors()
                 process.terminate()
-                assert process.stdout
-                report = process.stdout.read()
-                follower.join()
-        [group] = json.loads(report)["groups"]
+        [group] = json.loads(report.result())["groups"]
         self.takeovers = group["stale_holders"]
 
     def __str__(self) -> str:
