@@ -1,5 +1,5 @@
 class InstallFence < ActiveRecord::Migration[6.1]
   def up
-    File.read("#{__dir__}/fence.sql").split("\n\n").each { |statement| execute statement }
+    File.read("#{__dir__}/fence.sql").split(/\n\r?\n/).each { |statement| execute statement }
   end
 end
