@@ -11,12 +11,13 @@ use tokio::sync::watch;
 use super::groups::{Group, GroupId, Groups};
 use super::plan::FaultKind;
 use super::processes::Requester;
-use super::watchdog::Stall;
 
 /// Beyond this many holds, the older half of those that ended without a fault is dropped from the record.
 const HOLDS_MAX: usize = 400_000;
 /// How long after a fault in the network a request can still fail or get lost.
 const SETTLING_TIME: Duration = Duration::from_millis(500);
+/// How long after its end a fault can still cost a lease or fail a request.
+pub(super) const AFTEREFFECTS: Duration = Duration::from_secs(2);
 /// What every fence in `deploy/fence` and docs/protect-your-data.md raises.
 pub(super) const FENCE_ERROR: &str = "stale fencing token";
 const LINES_PER_SECOND_MAX: usize = 100;
@@ -111,6 +112,17 @@ pub(super) struct Fault {
 pub(super) enum Target {
     Holder { copy: usize, token: u64 },
     Nodes(Vec<u64>),
+}
+
+/// Holds that kept other requests waiting, although no fault was active.
+#[derive(Debug, Clone)]
+pub(super) struct Stall {
+    /// Several holds form a cycle: the holder of each waited for the lock of the next.
+    pub(super) holds: Vec<Hold>,
+    pub(super) since: Duration,
+    pub(super) duration: Duration,
+    /// Whether the copies of a cycle did nothing else with locks. Otherwise, different threads may hold and wait.
+    pub(super) is_idle_cycle: bool,
 }
 
 /// One start of a copy's program.

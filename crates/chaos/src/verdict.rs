@@ -9,12 +9,9 @@ use serde::Serialize;
 use super::aim::Budget;
 use super::groups::{Group, TAKEOVERS_MIN};
 use super::plan::{FaultKind, FaultSet};
-use super::timeline::{FENCE_ERROR, Fault, Hold, Target, Timeline};
+use super::timeline::{AFTEREFFECTS, FENCE_ERROR, Fault, Hold, Stall, Target, Timeline};
 use super::warnings::describe_cycle;
-use super::watchdog::Stall;
 
-/// How long after its end a fault can still cost a lease or fail a request.
-pub(super) const AFTEREFFECTS: Duration = Duration::from_secs(2);
 /// The number of losses to report beside those that a fault was aimed at. Some programs let every lease expire.
 const OTHER_LOSSES_MAX: usize = 100;
 /// The recommended length of a run, in multiples of the time that one takeover needs.

@@ -5,9 +5,8 @@ use std::time::Duration;
 use leasehold_cli::exit::Exit;
 use leasehold_cli::output::{format_duration, sanitize};
 
-use super::timeline::{CopyRecord, Hold, Target};
-use super::verdict::{AFTEREFFECTS, Outcome, Run, count, seconds};
-use super::watchdog::Stall;
+use super::timeline::{AFTEREFFECTS, CopyRecord, Hold, Stall, Target};
+use super::verdict::{Outcome, Run, count, seconds};
 
 pub(super) const DEADLOCK_REMEDY: &str = "acquire the locks in one request, or always in the same order";
 /// So many takeovers find a bug that shows in one of ten with a probability of 88 %.

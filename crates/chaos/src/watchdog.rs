@@ -8,8 +8,7 @@ use std::time::Duration;
 use super::aim::Budget;
 use super::groups::Group;
 use super::operator::Operator;
-use super::timeline::{Fault, Hold, Recorder, Target, Timeline};
-use super::verdict::AFTEREFFECTS;
+use super::timeline::{AFTEREFFECTS, Fault, Hold, Recorder, Stall, Target, Timeline};
 
 const INTERVAL: Duration = Duration::from_millis(100);
 /// A stall lasts at least this long without any fault, and this many times as long as a hold of its locks.
@@ -26,17 +25,6 @@ const DIAGNOSIS_TIME: Duration = Duration::from_secs(4);
 const FINISH_TIME: Duration = Duration::from_millis(500);
 /// A request that has not been queued counts as a wait for this long, so that a client that polls keeps waiting.
 const UNQUEUED_WAIT: Duration = Duration::from_secs(1);
-
-/// Holds that kept other requests waiting, although no fault was active.
-#[derive(Debug, Clone)]
-pub(super) struct Stall {
-    /// Several holds form a cycle: the holder of each waited for the lock of the next.
-    pub(super) holds: Vec<Hold>,
-    pub(super) since: Duration,
-    pub(super) duration: Duration,
-    /// Whether the copies of a cycle did nothing else with locks. Otherwise, different threads may hold and wait.
-    pub(super) is_idle_cycle: bool,
-}
 
 impl Stall {
     /// Returns whether the whole run shows this to be a deadlock. Its locks must otherwise be released sooner, unlike a
