@@ -5,10 +5,10 @@ use leasehold_state_machine::*;
 
 use crate::log::*;
 
-/// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, and 0.3.0 (a850115) at level 6. If the
-/// generator changes, compute them again with those releases.
-const RELEASED_CHECKSUMS: [u32; 6] =
-    [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578, 225_044_229];
+/// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, 0.3.0 (a850115) at level 6, and 0.4.0
+/// (42da7c9) at level 7. If the generator changes, compute them again with those releases.
+const RELEASED_CHECKSUMS: [u32; 7] =
+    [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578, 225_044_229, 4_207_734_565];
 const LOG_COUNT: u64 = 100;
 const ENTRIES_PER_LOG: u64 = 200;
 const NAMES: [&str; 3] = ["a", "ab", "c"];
@@ -92,6 +92,30 @@ impl Generator {
             _ => to_operation(self.acquire(session)),
         }
     }
+
+    /// Below level 7 this draws only an operation, so that the checksums of earlier releases stay valid.
+    fn command(&mut self, level: u32) -> Command {
+        let command = Command::new(self.operation());
+        if level < LEVEL_REDIS_MOVES {
+            return command;
+        }
+        let (user, version) = (self.pick(&["", "ann"]), self.pick(&[0, 1, 2]));
+        match self.below(16) {
+            0 => {
+                let (namespace, user, details) = (NAMESPACE.into(), user.into(), String::new());
+                let (owner, is_closed) = (OwningSide::Redis, self.pick(&[false, true]));
+                let record = RedisMove { namespace, user, version, owner, is_closed, details };
+                let previous_version = self.pick(&[0, 1, 2]);
+                Command::new(Operation::SetRedisMove(Box::new(SetRedisMove { record, previous_version })))
+            }
+            1 => Command::new(Operation::RaiseCounters(RaiseCounters { minimum: COUNTER_START + self.below(1 << 20) })),
+            2..6 => {
+                let sender = RedisSender { user_hash: RedisSender::hash_user(user), copy_version: version };
+                Command { redis_sender: Some(sender), ..command }
+            }
+            _ => command,
+        }
+    }
 }
 
 /// Returns a checksum of the outcomes, the number of events and the state after each entry.
@@ -104,8 +128,8 @@ fn checksum_at(level: u32) -> u32 {
         log.restore_from_rows(Bounds { command_entry_expiries_max: 1, expiries_per_command: 1, ..Bounds::default() });
         for _ in 0..ENTRIES_PER_LOG {
             let at = log.now() + generator.pick(&[0, 10, 100, 1_000]);
-            let operations = (0..generator.below(4)).map(|_| generator.operation()).collect();
-            for outcome in log.apply_entry(at, operations) {
+            let commands = (0..generator.below(4)).map(|_| generator.command(level)).collect();
+            for outcome in log.apply_batch(at, log.leader, commands) {
                 checksum.update(&codec::encode_outcome(&outcome));
             }
             checksum.update(&codec::encode(&(log.last_events.len(), log.machine.state_hash())));
@@ -119,5 +143,9 @@ fn checksum_at(level: u32) -> u32 {
 
 #[test]
 fn released_levels_apply_entries_as_released() {
-    assert_eq!([1, 2, 3, 4, 5, 6].map(checksum_at), RELEASED_CHECKSUMS, "a change to `apply` needs a new format level");
+    assert_eq!(
+        [1, 2, 3, 4, 5, 6, 7].map(checksum_at),
+        RELEASED_CHECKSUMS,
+        "a change to `apply` needs a new format level"
+    );
 }
