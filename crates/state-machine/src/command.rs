@@ -13,10 +13,10 @@ pub use self::update_grant::*;
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS,
-    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_REDIS_MOVES,
-    LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD,
-    LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RedisMove, RedisSender, RequestId, SetRedisMove,
-    Setting, text,
+    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
+    LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
+    LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RedisMove, RedisSender,
+    RequestId, SetRedisMove, Setting, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -133,6 +133,10 @@ pub enum Operation {
     SetWallClock { unix_ms: u64 },
     /// Replaces the record of a move from or to a Redis, unless it has changed since it was read.
     SetRedisMove(Box<SetRedisMove>),
+    /// Raises the token counter alone, to at most [`crate::RAISED_COUNTER_MAX`]. The leader makes this the first
+    /// command of an entry. Unlike [`Self::RaiseCounters`], it keeps the records of released leases, which are retained
+    /// by their distance from the lease counter.
+    RaiseTokens { minimum: u64 },
 }
 
 impl Operation {
@@ -168,6 +172,7 @@ impl Operation {
             Self::UpdateGrant(_) | Self::DeleteLatch(_) => LEVEL_GRANT_UPDATES,
             Self::ChangeSetting(_) | Self::SetWallClock { .. } => LEVEL_SETTINGS,
             Self::SetRedisMove(_) => LEVEL_REDIS_MOVES,
+            Self::RaiseTokens { .. } => LEVEL_RAISE_TOKENS,
         }
     }
 }

@@ -128,7 +128,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 12] {
+fn golden_operations() -> [(Operation, &'static [u8]); 13] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -169,6 +169,7 @@ fn golden_operations() -> [(Operation, &'static [u8]); 12] {
             Operation::SetRedisMove(Box::new(SetRedisMove { record, previous_version: 6 })),
             b"\x1a\x01n\x01u\x07\x01\x01\x01d\x06",
         ),
+        (Operation::RaiseTokens { minimum: 7 }, b"\x1b\x07"),
     ]
 }
 

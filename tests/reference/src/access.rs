@@ -190,6 +190,7 @@ impl Model {
             | Operation::SetWallClock { .. }
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)
+            | Operation::RaiseTokens { .. }
             | Operation::ShortenGracePeriod(_)
             | Operation::AbandonAcquire(_)
             | Operation::Renew(_)

@@ -14,7 +14,11 @@ impl Model {
         let Bounds { expiries_per_entry_max, command_entry_expiries_max, expiries_per_command, .. } = self.bounds;
         let mut budget = expiries_per_entry_max;
         let is_legacy = self.level < LEVEL_EXPIRY_BUDGET;
-        let is_counted = |command: &&Command| is_legacy || !matches!(command.operation, Operation::SetWallClock { .. });
+        let is_counted = |command: &&Command| match command.operation {
+            Operation::SetWallClock { .. } => is_legacy,
+            Operation::RaiseTokens { .. } => false,
+            _ => true,
+        };
         let commands: Vec<_> = commands.iter().filter(is_counted).collect();
         if !commands.is_empty() {
             let locks = |command: &Command| match &command.operation {

@@ -39,7 +39,7 @@ pub use queue::{are_compatible, is_compatible};
 use leasehold_state_machine::{
     Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS,
     LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
-    LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
+    LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
     LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, RedisMove, Rejection,
     Revision,
 };
@@ -134,7 +134,7 @@ impl Model {
         self.side_effect_budget = self.bounds.side_effects_per_entry_max;
         // Raise the counters first, so that grants caused by this entry's expiries already get new tokens.
         if let [first, ..] = &batch.commands[..]
-            && matches!(first.operation, Operation::RaiseCounters(_))
+            && matches!(first.operation, Operation::RaiseCounters(_) | Operation::RaiseTokens { .. })
         {
             self.apply_command(first);
         }
@@ -197,6 +197,7 @@ impl Model {
             Operation::Hold(hold) => self.hold(hold),
             Operation::EndHold(end) => self.end_hold(*end),
             Operation::RaiseCounters(raise) => self.raise_counters(raise.minimum),
+            Operation::RaiseTokens { minimum } => self.raise_tokens(*minimum),
             Operation::ShortenGracePeriod(shorten) => self.shorten_grace_period(shorten.until.0),
             Operation::UpdateGrant(update) => self.update_grant(update),
             Operation::DeleteLatch(delete) => self.delete_latch(delete),
@@ -226,7 +227,7 @@ fn exit_status_of(operation: &Operation) -> i32 {
 /// Level 2 adds the rest of the lock model, such as sessions and the other modes. Level 3 adds abandoned calls,
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
 /// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
-/// states of patterns in a restore. Level 7 adds moves from and to a Redis.
+/// states of patterns in a restore. Level 7 adds moves from and to a Redis. Level 8 adds raising the tokens alone.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         _ if exit_status_of(operation) != 0 => return LEVEL_EXIT_STATUS,
@@ -261,6 +262,7 @@ fn required_level(operation: &Operation) -> u32 {
         Operation::ChangeAccess(_) => return LEVEL_ACCESS,
         Operation::Hold(_) | Operation::EndHold(_) => return LEVEL_HOLDS,
         Operation::RaiseCounters(_) => return LEVEL_RAISE_COUNTERS,
+        Operation::RaiseTokens { .. } => return LEVEL_RAISE_TOKENS,
         Operation::ShortenGracePeriod(_) => return LEVEL_SHORTEN_GRACE_PERIOD,
         Operation::UpdateGrant(_) | Operation::DeleteLatch(_) => return LEVEL_GRANT_UPDATES,
         Operation::ChangeSetting(_) | Operation::SetWallClock { .. } => return LEVEL_SETTINGS,

@@ -18,6 +18,9 @@ pub(crate) struct LimitOverrides {
     overridden_limits: BTreeSet<Limit>,
 }
 
+/// The cap on a raised counter, so that 2^43 more values fit below 2^53.
+const RAISED_MAX: u64 = 0x1f_f800_0000_0000;
+
 impl Model {
     pub(crate) fn bootstrap(&mut self, command: &BootstrapCluster) -> Outcome {
         if !self.is_bootstrapped {
@@ -86,12 +89,14 @@ impl Model {
         Outcome::Done
     }
 
-    /// Raises the next token and the next lease ID to at least `to`. `to` is capped so that 2^43 more values fit below
-    /// 2^53.
+    /// Raises the next token and the next lease ID to at least `to`.
     pub(crate) fn raise_counters(&mut self, to: u64) -> Outcome {
-        let to = to.min(0x1f_f800_0000_0000);
-        self.next_token = self.next_token.max(to);
-        self.next_lease = self.next_lease.max(to);
+        self.next_lease = self.next_lease.max(to.min(RAISED_MAX));
+        self.raise_tokens(to)
+    }
+
+    pub(crate) fn raise_tokens(&mut self, to: u64) -> Outcome {
+        self.next_token = self.next_token.max(to.min(RAISED_MAX));
         Outcome::Done
     }
 

@@ -102,6 +102,7 @@ impl StateMachine {
             Operation::Hold(hold) => self.apply_hold(hold),
             Operation::EndHold(end) => self.with_exit_status(end.exit_status, |this| this.end_hold(end)),
             Operation::RaiseCounters(raise) => Ok(self.raise_counters(*raise)),
+            Operation::RaiseTokens { minimum } => Ok(self.raise_tokens(*minimum)),
             Operation::ShortenGracePeriod(shorten) => Ok(self.shorten_grace_period(shorten.until)),
             Operation::UpdateGrant(update) => self.update_grant(update).map(Outcome::GrantUpdated),
             Operation::DeleteLatch(latch) => self.delete_latch(latch),
@@ -148,11 +149,11 @@ impl StateMachine {
     /// Raises the counters if that is the entry's first command. This must precede everything else in the entry,
     /// because even an expiry can grant a lock to a waiter and issue a new token.
     fn raise_counters_if_first(&mut self, commands: &[Command]) {
-        if let Some(first) = commands.first()
-            && let Operation::RaiseCounters(raise) = &first.operation
-            && self.check_command(first).is_ok()
-        {
-            self.raise_counters(*raise);
-        }
+        let Some(first) = commands.first() else { return };
+        match first.operation {
+            Operation::RaiseCounters(raise) if self.check_command(first).is_ok() => self.raise_counters(raise),
+            Operation::RaiseTokens { minimum } if self.check_command(first).is_ok() => self.raise_tokens(minimum),
+            _ => return,
+        };
     }
 }

@@ -144,6 +144,7 @@ impl StateMachine {
             | Operation::SetWallClock { .. }
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)
+            | Operation::RaiseTokens { .. }
             | Operation::ShortenGracePeriod(_)
             | Operation::AbandonAcquire(_) => Ok(()),
         }

@@ -88,8 +88,9 @@ impl Bounds {
         let counts = commands.iter().map(|command| match &command.operation {
             Operation::Acquire(acquire) => acquire.locks.len().max(1),
             Operation::Hold(hold) if level >= LEVEL_EXPIRY_BUDGET => hold.acquire.locks.len().max(1),
-            // The leader also appends this to otherwise empty entries, for which no client waits.
+            // The leader also adds these to otherwise empty entries, for which no client waits.
             Operation::SetWallClock { .. } if level >= LEVEL_EXPIRY_BUDGET => 0,
+            Operation::RaiseTokens { .. } => 0,
             _ => 1,
         });
         match counts.sum() {

@@ -126,6 +126,14 @@ fn overdue_waiter_does_not_block_try_lock() {
 }
 
 #[test]
+fn expiry_budget_ignores_a_raise_of_the_tokens() {
+    let mut log = TestLog::bootstrapped();
+    log.apply_entry(0, (1..=600).map(|n| try_lock(req_id(1, n), &n.to_string(), 1_000)).collect());
+    log.apply(1_001, Operation::RaiseTokens { minimum: 1 });
+    assert_eq!(log.machine.table_sizes().grants, 600 - 512);
+}
+
+#[test]
 fn expiry_budget_ignores_the_wall_clock_and_counts_each_lock_of_a_hold() {
     let names: Vec<_> = (0..64).map(|n| format!("hold-{n}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();

@@ -112,6 +112,48 @@ fn counters_are_raised_before_grants_in_same_entry() {
 }
 
 #[test]
+fn tokens_alone_are_raised_before_grants_in_same_entry() {
+    let mut log = TestLog::bootstrapped();
+    log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 10_000));
+    let minimum = COUNTER_START + (1 << 40);
+    assert_eq!(log.apply(1_001, Operation::RaiseTokens { minimum }), Outcome::Done);
+    let granted = log.last_grants().remove(0).1;
+    assert_eq!((first_token(&granted).0, granted.lease.0), (minimum, (COUNTER_START + 1).into()));
+    assert_eq!(log.apply(1_001, Operation::RaiseTokens { minimum: 1 }), Outcome::Done, "it lowers nothing");
+    log.restore_from_rows(Bounds::default());
+    assert_eq!(allocate_token_and_lease(&mut log, 1), (minimum + 1, COUNTER_START + 2));
+    log.apply(1_001, Operation::RaiseTokens { minimum: u64::MAX });
+    assert_eq!(allocate_token_and_lease(&mut log, 2), (RAISED_COUNTER_MAX, COUNTER_START + 3));
+}
+
+#[test]
+fn only_a_raise_of_the_lease_counter_discards_records_of_released_leases() {
+    let minimum = COUNTER_START + (1 << 40);
+    for (raise, reason) in
+        [(Operation::RaiseTokens { minimum }, Some(LossReason::Released)), (raise_counters(minimum), None)]
+    {
+        let mut log = TestLog::bootstrapped();
+        let granted = log.expect_granted(0, try_lock(req_id(1, 1), "a", 1_000));
+        assert!(log.release(0, "a", first_token(&granted)).released);
+        log.apply(0, raise);
+        assert_eq!(log.renew(0, granted.lease, None), RenewOutcome::Gone { reason });
+        assert_eq!(log.release(0, "a", first_token(&granted)), not_released_outcome(Some(LossReason::Released)));
+    }
+}
+
+#[test]
+fn raise_tokens_is_rejected_below_required_format_level() {
+    let below = LEVEL_RAISE_TOKENS - 1;
+    let mut log = TestLog::bootstrapped_at_level(below);
+    assert_eq!(
+        log.expect_rejected(0, Operation::RaiseTokens { minimum: COUNTER_START + 500 }),
+        Rejection::FormatLevel { required: LEVEL_RAISE_TOKENS, current: below }
+    );
+    assert_eq!(allocate_token_and_lease(&mut log, 1), (COUNTER_START, COUNTER_START));
+}
+
+#[test]
 fn raised_tokens_stay_within_javascript_safe_integers() {
     let mut log = TestLog::bootstrapped();
     log.apply(0, raise_counters(u64::MAX));

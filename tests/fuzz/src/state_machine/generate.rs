@@ -110,7 +110,9 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
         }
         30 => return bootstrap_batch(choices).commands.remove(0),
         _ if choices.one_in(4) => match choices.byte_below(8) {
-            0..=4 => Operation::Tick,
+            0..=2 => Operation::Tick,
+            3 => Operation::RaiseTokens { minimum: choices.next_u64(0..=u64::MAX) },
+            4 => Operation::RaiseTokens { minimum: COUNTER_START + choices.next_u64(0..=1 << 20) },
             5 => Operation::ShortenGracePeriod(ShortenGracePeriod { until: LogTime(choices.next_u64(0..=u64::MAX)) }),
             6 => Operation::RaiseCounters(RaiseCounters { minimum: choices.next_u64(0..=u64::MAX) }),
             _ => Operation::RaiseCounters(RaiseCounters {

@@ -387,6 +387,9 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             Operation::ChangeLimits(change)
         }
         Step::SetLevel { level } => Operation::SetLevel(SetLevel { level: *level }),
+        Step::RaiseTokens { delta } => {
+            Operation::RaiseTokens { minimum: model.next_token().0.saturating_add_signed(*delta) }
+        }
         Step::RaiseCounters { delta } => {
             Operation::RaiseCounters(RaiseCounters { minimum: model.next_token().0.saturating_add_signed(*delta) })
         }

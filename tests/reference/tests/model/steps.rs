@@ -190,6 +190,10 @@ pub enum Step {
     RaiseCounters {
         delta: i64,
     },
+    /// Like `RaiseCounters`, for the tokens alone.
+    RaiseTokens {
+        delta: i64,
+    },
     ChangeAccess(ChangeAccess),
     UpdateGrant(UpdateSpec),
     DeleteLatch(DeleteLatch),

@@ -227,6 +227,7 @@ fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
             .prop_map(|(namespace, changes, mutation)| Step::ChangeLimits { namespace, changes, mutation }),
         1 => (1..=LEVEL_MAX).prop_map(|level| Step::SetLevel { level }),
         1 => (-10..2_000i64).prop_map(|delta| Step::RaiseCounters { delta }),
+        1 => (-10..2_000i64).prop_map(|delta| Step::RaiseTokens { delta }),
         1 => (-40_000..1_000i64).prop_map(|delta_ms| Step::ShortenGracePeriod { delta_ms }),
         1 => Just(Step::Bootstrap),
         2 => Just(Step::EndGracePeriod),
