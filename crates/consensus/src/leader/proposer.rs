@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use batch::{PendingProposals, ProposalBatch};
 use bytes::Bytes;
-use counters::CounterRaiser;
+use counters::{CounterRaiser, TokenRaiser};
 use in_flight::{EntryInFlight, InFlightCounts};
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::{Command, LeaderStamp, LogTime, codec};
@@ -81,6 +81,7 @@ pub(crate) struct Proposer {
     /// The monotonic time before which the bootstrap command is not proposed.
     bootstrap_not_before: Duration,
     counter_raiser: CounterRaiser,
+    token_raiser: TokenRaiser,
     wall_clock: WallClockSetter,
     stop: CancellationToken,
 }
@@ -109,6 +110,7 @@ impl Proposer {
             bootstrap_leader: None,
             bootstrap_not_before: Duration::ZERO,
             counter_raiser: CounterRaiser::default(),
+            token_raiser: TokenRaiser::default(),
             wall_clock: WallClockSetter::default(),
             stop,
         };
@@ -360,9 +362,7 @@ impl Proposer {
         if !commands.is_empty() {
             self.last_commands_at = monotonic;
         }
-        if let Some(raise) =
-            self.counter_raiser.next_command(&self.published, leader, self.bootstrap_leader == Some(leader))
-        {
+        if let Some(raise) = self.next_raise(leader, !commands.is_empty(), monotonic) {
             commands.insert(0, raise);
             replies.insert(0, Reply::noop());
         }
@@ -376,6 +376,23 @@ impl Proposer {
         self.write_entry(at, leader, ProposalBatch { commands, replies, is_expensive }).await?;
         failpoint!("propose::entry::after", pass);
         Ok(true)
+    }
+
+    /// Returns the command with which the next entry must raise the counters or the tokens, if any.
+    fn next_raise(&mut self, leader: LeaderStamp, has_commands: bool, monotonic: Duration) -> Option<Bytes> {
+        let published = &self.published;
+        if let Some(raise) = self.counter_raiser.next_command(published, leader, self.bootstrap_leader == Some(leader))
+        {
+            return Some(raise);
+        }
+        // An entry without commands can only grant to a waiter, which an entry in flight may be about to queue.
+        let can_grant = has_commands
+            || self.in_flight.entries.load(Ordering::Acquire) > 0
+            || published.state.read().table_sizes().waits > 0;
+        if !can_grant {
+            return None;
+        }
+        self.token_raiser.next_command(published, &self.leadership.network.transport.peer_clocks, monotonic)
     }
 
     async fn write_entry(&self, at: LogTime, leader: LeaderStamp, batch: ProposalBatch) -> Result<(), RaftStopped> {

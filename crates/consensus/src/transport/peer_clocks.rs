@@ -3,7 +3,8 @@
 //! Fencing tokens and terms are derived from this estimate. If it is too high, a cluster that is restored later issues
 //! lower tokens and terms than this one did. If it is too low, tokens and terms are reused after a rollback. The median
 //! of three or more clocks tolerates one wrong clock. With two clocks it is impossible to determine which is wrong, so
-//! the later one is used.
+//! a new leader uses the later one, which keeps tokens from being reused. Between elections, an estimate that is too low
+//! only delays a raise, so the earlier one is used.
 //!
 //! Readings of peers are cached and advanced by this node's monotonic clock. An election therefore needs no extra round
 //! trip, and the last reading of a leader that has just failed still serves as the third clock.
@@ -133,6 +134,19 @@ impl PeerClocks {
             );
         }
         estimate_time(last_known, &times)
+    }
+
+    /// Like [`Self::estimate_now`], but uses the earlier of two clocks, and returns `None` instead of relying on this
+    /// node's clock while the others are being read again. The caller therefore need not wait for readings.
+    pub(crate) fn confirmed_now(&self, last_known: Duration) -> Option<Duration> {
+        let (readings, own) = self.lock_and_read_clock();
+        let times = readings.sorted_times(own);
+        let now = estimate_time(last_known, &times)?;
+        match times[..] {
+            [_] if readings.needs_reread(own) => None,
+            [earlier, _] => Some(now.min(earlier)),
+            _ => Some(now),
+        }
     }
 
     /// Returns the Unix time to use for a bootstrap or a backup. This is the median if there are enough readings, and
@@ -358,6 +372,18 @@ mod tests {
         assert_eq!(corrected.estimated_day(), None);
         corrected.record_reading(RaftId(2), 1_002);
         assert_eq!(corrected.estimated_day(), Some(1_002), "two agreeing clocks are enough");
+    }
+
+    #[test]
+    fn confirmed_time_never_rests_on_one_clock_of_several() {
+        let fixture = ClockFixture::new([1_000, 1_000]);
+        let confirmed_day = || fixture.clocks.confirmed_now(day_to_time(1_000)).map(time_to_day);
+        fixture.time.set_unix_time(day_to_time(1_025));
+        assert_eq!(confirmed_day(), None, "the step has invalidated both readings");
+        fixture.record_reading(RaftId(2), 1_000);
+        assert_eq!(confirmed_day(), Some(1_000));
+        fixture.record_reading(RaftId(3), 1_025);
+        assert_eq!(confirmed_day(), Some(1_025));
     }
 
     #[tokio::test]

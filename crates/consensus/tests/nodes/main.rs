@@ -23,4 +23,5 @@ mod slow_disk;
 mod slow_link;
 mod status;
 mod submissions;
+mod tokens;
 mod virtual_time;

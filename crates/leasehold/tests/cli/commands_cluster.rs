@@ -23,6 +23,20 @@ fn cluster_status_lists_leader_and_nodes() {
     assert!(table.contains("leader") && table.contains(peers), "{table}");
 }
 
+/// A fence that has seen a token of `leasehold chaos` must accept the cluster that ran before it again.
+#[test]
+fn running_cluster_overtakes_the_tokens_of_a_younger_one() {
+    let next_token = |cluster: &Cluster| {
+        let (token, _) = cluster.acquire("a");
+        cluster.run(["release", "a", &token]).expect_success();
+        token.parse::<u64>().unwrap()
+    };
+    let running = Cluster::start();
+    next_token(&running);
+    let highest = next_token(&Cluster::start());
+    eventually("the running cluster grants a higher token", || next_token(&running) > highest);
+}
+
 #[test]
 fn transfer_leader_moves_leadership_to_requested_node() {
     let cluster = Cluster::start_three_nodes();

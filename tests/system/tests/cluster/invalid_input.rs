@@ -99,7 +99,7 @@ async fn invalid_requests_are_rejected_with_field_name_and_no_effect() -> Result
     let unknown = service.renew(renew("00000000000000ff")).await?.into_inner();
     ensure!(!unknown.leases[0].alive, "an unknown lease is alive: {unknown:?}");
     let release = |name: &str, token| ReleaseRequest { name: name.into(), token, ..ReleaseRequest::default() };
-    for (name, token) in [("held", other), ("other", token), ("held", token + 1_000_000)] {
+    for (name, token) in [("held", other), ("other", token), ("held", token + (1 << 40))] {
         let status = service.release(release(name, token)).await.err().context("a wrong token was accepted")?;
         ensure!(status.code() == Code::FailedPrecondition, "{name} with token {token}: {status:?}");
     }

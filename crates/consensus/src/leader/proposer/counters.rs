@@ -2,12 +2,15 @@
 //!
 //! Operators sometimes roll data directories back to older copies. A majority of rolled-back nodes has no record of the
 //! tokens that were issued since. It would issue them again, and a resource could not tell two holders apart.
+//!
+//! Between elections, the leader keeps the tokens alone within a second of the current time (M134). Otherwise, a
+//! resource that has seen a token of a younger cluster would reject every grant of this one.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_state_machine::{
-    Command, LEVEL_RAISE_COUNTERS, LeaderStamp, Operation, RAISED_COUNTER_MAX, RaiseCounters, codec,
+    Command, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LeaderStamp, Operation, RAISED_COUNTER_MAX, RaiseCounters, codec,
 };
 
 use crate::apply::published::PublishedState;
@@ -17,6 +20,8 @@ use crate::transport::peer_clocks::PeerClocks;
 /// The largest jump of the wall clock that is ignored. A larger one may mean that the machine was reverted to a VM
 /// snapshot that includes this leader's memory, so the counters are raised again.
 const CLOCK_JUMP_THRESHOLD: Duration = Duration::from_secs(1);
+/// How far the token counter may lag the current time.
+const TOKEN_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// Tracks whether the current leader has raised the counters.
 #[derive(Debug, Default)]
@@ -65,6 +70,43 @@ impl CounterRaiser {
             return None;
         }
         let operation = Operation::RaiseCounters(RaiseCounters { minimum });
+        Some(codec::encode_command(&Command::new(operation)))
+    }
+}
+
+/// Keeps the token counter within [`TOKEN_LAG_MAX`] of the current time.
+#[derive(Debug, Default)]
+pub(super) struct TokenRaiser {
+    /// The monotonic time until which the counter cannot lag too far, unless a clock steps.
+    next_check_at: Duration,
+}
+
+impl TokenRaiser {
+    /// Returns the command that an entry must start with if it can grant a lock. openraft may reject an entry, so each
+    /// one includes the command until it has been applied.
+    pub(super) fn next_command(
+        &mut self,
+        published: &PublishedState,
+        clocks: &PeerClocks,
+        monotonic: Duration,
+    ) -> Option<Bytes> {
+        if monotonic < self.next_check_at || published.current_level() < LEVEL_RAISE_TOKENS {
+            return None;
+        }
+        let token_time = {
+            let state = published.state.read();
+            // As in `CounterRaiser::update_target`.
+            if state.grace_period_left_ms().is_some() {
+                return None;
+            }
+            counter_to_time(state.next_token().0)
+        };
+        let now = clocks.confirmed_now(token_time).unwrap_or(token_time);
+        if let Some(slack) = TOKEN_LAG_MAX.checked_sub(now.saturating_sub(token_time)) {
+            self.next_check_at = monotonic + slack;
+            return None;
+        }
+        let operation = Operation::RaiseTokens { minimum: time_to_counter(now) };
         Some(codec::encode_command(&Command::new(operation)))
     }
 }
