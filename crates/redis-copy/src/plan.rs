@@ -120,7 +120,8 @@ impl Planner<'_> {
             if self.args.no_counters {
                 plan.reject(key, "is a fencing counter: replace --no-counters with --counters");
             } else if self.to == Side::Cluster && *value > self.token {
-                let remedy = "`leasehold cluster transfer-leader` raises them, but only to the current time";
+                let remedy = "retry once they have passed it (they follow the clock; below format level 8, only after \
+                              `leasehold cluster transfer-leader`)";
                 plan.reject(key, format!("is {value}, above the cluster's tokens ({}): {remedy}", self.token));
             }
         }
