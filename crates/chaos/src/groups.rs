@@ -28,7 +28,7 @@ pub(super) struct Group {
     pub(super) takeovers: u64,
     /// How often that holder ran afterward.
     pub(super) stale_holders: u64,
-    /// How often a stale holder then printed the fence's error. Counted only until `is_released` is set.
+    /// How often a stale holder then showed that its storage had rejected it. Counted only until `is_released` is set.
     pub(super) rejections: u64,
     /// Whether a holder has released a lock of its own accord, unlike a leader, which holds it until a fault or the end.
     pub(super) is_released: bool,

@@ -146,6 +146,7 @@ impl Injector<'_> {
             self.cluster.wait_for_leader(&Dialer::tcp()).await?;
         }
         self.end_fault();
+        self.recorder.update(|timeline, _| timeline.uninformed = None);
         self.set(Conditions::heal);
         Ok(())
     }

@@ -37,7 +37,7 @@ pub(super) enum Party {
 pub(super) struct Conditions {
     /// A copy that reaches no node, or a node that reaches no other node. Its traffic is held back, as by TCP.
     pub(super) isolated: Option<Party>,
-    /// A process whose traffic is held back in the same way, so that it does not learn of a force-release.
+    /// A process whose responses are held back in the same way, so that it does not learn of a force-release.
     pub(super) uninformed: Option<Requester>,
     pub(super) copy_delay: Duration,
     pub(super) peer_delay: Duration,
@@ -216,7 +216,10 @@ impl Link {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
             }
-            self.wait_until(|conditions| !self.is_cut(conditions)).await;
+            let is_withheld = |conditions: &Conditions| {
+                is_response && self.requester.is_some() && conditions.uninformed == self.requester
+            };
+            self.wait_until(|conditions| !self.is_cut(conditions) && !is_withheld(conditions)).await;
             if read? == 0 {
                 return to.shutdown().await;
             }
@@ -232,7 +235,6 @@ impl Link {
         conditions
             .isolated
             .is_some_and(|party| party == self.source || (is_peer_link && party == Party::Node(self.node)))
-            || (self.requester.is_some() && conditions.uninformed == self.requester)
     }
 
     async fn wait_until(&self, condition: impl FnMut(&Conditions) -> bool) {

@@ -173,7 +173,7 @@ impl Copy {
             let on_line = |line: String| {
                 let mut is_recorded = false;
                 recorder.timeline.send_if_modified(|timeline| {
-                    timeline.count_rejection(self.number, &line);
+                    timeline.count_fence_error(self.number, &line);
                     is_recorded = timeline.copies[self.number].push_line(recorder.now(), line);
                     false
                 });

@@ -176,6 +176,10 @@ impl Injector<'_> {
             .update(|timeline, now| holds.iter().for_each(|token| _ = count_takeover(timeline, now, &victim, *token)));
         self.end_fault();
         self.set(|conditions| conditions.isolated = None);
+        let is_uninformed = self.network.conditions.borrow().uninformed.is_some();
+        // A client renews after a third of the TTL, so it has more than another third left.
+        let uninformed = is_uninformed.then_some((hold.token, victim.frozen_at + hold.ttl / 3));
+        recorder.update(|timeline, _| timeline.uninformed = uninformed);
         if is_forced && victim.frozen.resume_except(hold.holder().and_then(|holder| holder.process)) {
             sleep_precisely(work.min(WORKER_HEAD_START)).await;
         }
@@ -183,7 +187,7 @@ impl Injector<'_> {
         drop(victim);
         // The stale holder and its successor finish their work undisturbed.
         sleep_precisely(group.typical_hold().unwrap_or_default()).await;
-        if self.network.conditions.borrow().uninformed.is_some() {
+        if is_uninformed {
             let rejection = recorder.wait_for(|timeline| timeline.copies[copy].stale_token.is_none().then_some(()));
             let _is_not_rejected_yet = timeout(UNINFORMED_TIME, rejection).await;
         }

@@ -27,6 +27,7 @@ const LINES_PER_COPY_MAX: usize = 20_000;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hold {
     pub(super) token: u64,
+    pub(super) request: String,
     pub(super) namespace: String,
     pub(super) lock: String,
     /// `None` until the lock's name is known. A follower can send a grant before it has applied it.
@@ -140,7 +141,7 @@ pub(super) struct CopyRecord {
     pub(super) omitted_lines: u64,
     /// When the copy last received or released a lock.
     pub(super) last_progress: Duration,
-    /// The token with which the copy last ran as a stale leader, until it prints [`FENCE_ERROR`].
+    /// The token with which the copy last ran as a stale leader, until its rejection has been counted.
     pub(super) stale_token: Option<u64>,
 }
 
@@ -182,6 +183,9 @@ pub(super) struct Timeline {
     pub(super) locks_taken: u64,
     /// When a copy first received one.
     pub(super) first_grant: Option<Duration>,
+    /// The token of a stale leader that cannot learn of its loss from the cluster, and until when its own clock cannot
+    /// reveal it either. If it releases the lock by then, its storage has rejected it.
+    pub(super) uninformed: Option<(u64, Duration)>,
     /// Whether the run is over, so that leaders release their locks, too.
     pub(super) is_stopping: bool,
     pub(super) last_delivered: Option<u64>,
@@ -225,11 +229,17 @@ impl Timeline {
 
     /// Counts a line of a copy's output if it shows that the fence has rejected a stale leader. Once several groups have
     /// had takeovers, the error may be about any of them, so the line must also have the token.
-    pub(super) fn count_rejection(&mut self, copy: usize, line: &str) -> Option<()> {
-        let token = self.copies[copy].stale_token.take_if(|token| {
-            let groups = self.groups.iter().filter(|(_, group)| group.takeovers > 0);
+    pub(super) fn count_fence_error(&mut self, copy: usize, line: &str) -> Option<()> {
+        self.count_rejection(copy, |timeline, token| {
+            let groups = timeline.groups.iter().filter(|(_, group)| group.takeovers > 0);
             line.contains(FENCE_ERROR) && (groups.count() == 1 || line.contains(&token.to_string()))
-        })?;
+        })
+    }
+
+    /// Counts the rejection of the copy's stale token, at most once.
+    pub(super) fn count_rejection(&mut self, copy: usize, is_rejected: impl Fn(&Self, u64) -> bool) -> Option<()> {
+        let token = self.copies[copy].stale_token.filter(|token| is_rejected(self, *token))?;
+        self.copies[copy].stale_token = None;
         self.groups.get_mut(self.holds.get(&token)?.group?).rejections += 1;
         Some(())
     }

@@ -188,9 +188,9 @@ impl<'a> Run<'a> {
             let token = if has_others { " and the token on one line" } else { "" };
             format!(
                 "it is held until a fault, so its holders may have been idle. A takeover counts if the stale holder \
-                 prints \"{FENCE_ERROR}\"{token}, and {} of {} did. For this test, make the holder work continuously, \
-                 for example with a job every 100 ms, fence the job, and print the fence's error. Or acquire and \
-                 release the lock for each job",
+                 prints \"{FENCE_ERROR}\"{token}, or releases the lock before the cluster reports the loss, and {} of {} \
+                 did. For this test, make the holder work continuously, for example with a job every 100 ms, fence the \
+                 job, and print the fence's error. Or acquire and release the lock for each job",
                 group.rejections, group.stale_holders
             )
         } else if is_too_short && !group.min_hold.is_zero() {
@@ -317,7 +317,7 @@ mod tests {
                 (leader.takeovers, leader.stale_holders) = (leader.takeovers + 1, leader.stale_holders + 1);
                 timeline.copies[1].stale_token = Some(token);
                 for _ in 0..2 {
-                    timeline.count_rejection(printing_copy, &line.replace('#', &token.to_string()));
+                    timeline.count_fence_error(printing_copy, &line.replace('#', &token.to_string()));
                 }
             }
             // The last leader releases the lock when it is stopped.
@@ -327,6 +327,27 @@ mod tests {
             assert_eq!(timeline.groups.get(timeline.holds[&103].group.unwrap()).evidence(), rejections, "{line}");
             let expected = if rejections == 3 { Outcome::Passed } else { Outcome::Inconclusive };
             assert_eq!(judge(&timeline, Some(0)).0, expected, "{line}");
+        }
+    }
+
+    #[test]
+    fn release_counts_only_while_the_stale_leader_cannot_know_of_its_loss() {
+        for (uninformed_until, at, release, rejections) in [
+            (Some(70), 69_000, json!({ "token": 100 }), 1),
+            (Some(70), 69_000, json!({ "request": "leader" }), 1),
+            (Some(70), 69_000, json!({ "token": 1 }), 0),
+            (Some(70), 69_000, json!({ "request": "another" }), 0),
+            (Some(70), 70_000, json!({ "token": 100 }), 0),
+            (None, 69_000, json!({ "token": 100 }), 0),
+        ] {
+            let mut timeline = ordinary_run();
+            timeline.grant(59_000, 1, "jobs", 100);
+            timeline.log(59_000, "lost", json!({ "token": 100 }));
+            timeline.holds.get_mut(&100).unwrap().request = "leader".to_owned();
+            timeline.copies[1].stale_token = Some(100);
+            timeline.uninformed = uninformed_until.map(|seconds| (100, Duration::from_secs(seconds)));
+            (0..2).for_each(|_| _ = timeline.log(at, "releasing", release.clone()));
+            assert_eq!(timeline.groups.get(timeline.holds[&100].group.unwrap()).rejections, rejections, "{release}");
         }
     }
 

@@ -150,7 +150,7 @@ fn idle_leader_does_not_pass_however_busy_it_looks() {
 }
 
 /// Takes longer than 5 s: each takeover takes over a second. The leader checks its lock right before the fence, so it gets
-/// that far only while it has not learned of the force-release.
+/// that far only while it has not learned of the force-release. It prints nothing, and releases the lock.
 #[test]
 fn leader_passes_once_its_fence_has_rejected_three_stale_holders() {
     let script = "
@@ -163,7 +163,6 @@ with Locks().lock('jobs') as lock:
         time.sleep(0.1)  # A freeze cuts only one of the sleeps short.
         lock.check()
         if lock.token < max(map(int, open('tokens'))):
-            print('stale fencing token')
             print(file=open('rejections', 'a'), flush=True)
             sys.exit()";
     if !has_python() {
