@@ -19,15 +19,10 @@ BEGIN
   INSERT INTO leasehold_fence_floor VALUES (1, OLD.token) ON CONFLICT (id) DO UPDATE SET token = max(token, excluded.token);
 END;
 
--- The trigger of Leasehold 0.4.0.
-DROP TRIGGER IF EXISTS leasehold_fence_deleted;
-
 -- SQLite has no stored functions, so an insert into this view runs the check.
 CREATE VIEW IF NOT EXISTS leasehold_fence AS SELECT name, token FROM leasehold_fences;
 
-DROP TRIGGER IF EXISTS leasehold_fence_check;
-
-CREATE TRIGGER leasehold_fence_check INSTEAD OF INSERT ON leasehold_fence
+CREATE TRIGGER IF NOT EXISTS leasehold_check_fence INSTEAD OF INSERT ON leasehold_fence
 BEGIN
   SELECT RAISE(ABORT, 'stale fencing token: roll back, and acquire the lock again')
   WHERE coalesce(CAST(NEW.token AS INTEGER), 0) < coalesce(
@@ -38,3 +33,8 @@ BEGIN
   INSERT INTO leasehold_fences (name, token) VALUES (CAST(NEW.name AS TEXT), CAST(NEW.token AS INTEGER))
     ON CONFLICT (name) DO UPDATE SET token = excluded.token, used_at = CURRENT_TIMESTAMP;
 END;
+
+-- The triggers of Leasehold 0.4.0. The new ones have other names, so that the fence works throughout an installation.
+DROP TRIGGER IF EXISTS leasehold_fence_deleted;
+
+DROP TRIGGER IF EXISTS leasehold_fence_check;

@@ -28,7 +28,7 @@ EMPTY_FENCE = {
         "CREATE OR REPLACE FUNCTION leasehold_fence(lock_name text, lock_token bigint) RETURNS bigint LANGUAGE sql AS 'SELECT lock_token'"
     ],
     "mysql": ["DROP PROCEDURE leasehold_fence", "CREATE PROCEDURE leasehold_fence(name TEXT, token BIGINT) DO 0"],
-    "sqlite": ["DROP TRIGGER leasehold_fence_check", "CREATE TRIGGER ignored INSTEAD OF INSERT ON leasehold_fence BEGIN SELECT 1; END"],
+    "sqlite": ["DROP TRIGGER leasehold_check_fence", "CREATE TRIGGER ignored INSTEAD OF INSERT ON leasehold_fence BEGIN SELECT 1; END"],
 }
 
 

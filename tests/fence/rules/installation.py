@@ -139,7 +139,18 @@ def owner_completes_a_failed_installation_of_0_4_0(server: Server, name: str) ->
     assert_fences(db, 100)
 
 
+def sqlite_fence_works_after_each_statement_of_another_installation(server: Server, name: str) -> None:
+    """An application may run the file at every start, while its other processes work."""
+    if server.kind != "sqlite":
+        return
+    db, _ = install(server, name)
+    for token, statement in enumerate(server.file.read_text().split("\n\n"), 100):
+        db.sql(statement)
+        assert_fences(db, token)
+
+
 RULES = [
+    sqlite_fence_works_after_each_statement_of_another_installation,
     dumps_of_schema_and_data_restore_the_fence,
     each_schema_has_its_own_fence,
     fence_outlives_the_account_that_installed_it,
