@@ -37,7 +37,7 @@ pub(super) enum Party {
 pub(super) struct Conditions {
     /// A copy that reaches no node, or a node that reaches no other node. Its traffic is held back, as by TCP.
     pub(super) isolated: Option<Party>,
-    /// A process whose responses are held back in the same way, so that it does not learn of a force-release.
+    /// A holder whose responses are held back in the same way, so that it does not learn of a force-release.
     pub(super) uninformed: Option<Requester>,
     pub(super) copy_delay: Duration,
     pub(super) peer_delay: Duration,
@@ -217,7 +217,7 @@ impl Link {
                 tokio::time::sleep(delay).await;
             }
             let is_withheld = |conditions: &Conditions| {
-                is_response && self.requester.is_some() && conditions.uninformed == self.requester
+                is_response && conditions.uninformed.zip(self.requester).is_some_and(|(holder, it)| holder.includes(it))
             };
             self.wait_until(|conditions| !self.is_cut(conditions) && !is_withheld(conditions)).await;
             if read? == 0 {

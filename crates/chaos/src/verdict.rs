@@ -346,7 +346,7 @@ mod tests {
             timeline.holds.get_mut(&100).unwrap().request = "leader".to_owned();
             timeline.copies[1].stale_token = Some(100);
             timeline.uninformed = uninformed_until.map(|seconds| (100, Duration::from_secs(seconds)));
-            (0..2).for_each(|_| _ = timeline.log(at, "releasing", release.clone()));
+            (0..2).for_each(|_| timeline.log(at, "releasing", release.clone()));
             assert_eq!(timeline.groups.get(timeline.holds[&100].group.unwrap()).rejections, rejections, "{release}");
         }
     }
