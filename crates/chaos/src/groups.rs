@@ -30,7 +30,8 @@ pub(super) struct Group {
     pub(super) stale_holders: u64,
     /// How often a stale holder then showed that its storage had rejected it. Counted only until `is_released` is set.
     pub(super) rejections: u64,
-    /// Whether a holder has released a lock of its own accord, unlike a leader, which holds it until a fault or the end.
+    /// Whether a holder has released a lock of its own accord, unlike a leader, which holds it until a fault or the
+    /// end.
     pub(super) is_released: bool,
     /// How often no other process got the lock of such a holder.
     pub(super) uncontended: u64,
@@ -59,8 +60,8 @@ impl Group {
         times.get(times.len() / 2).copied()
     }
 
-    /// Returns the number of stale holders that were at work. A lock that is released is held for the work. A leader also
-    /// holds its lock while it is idle, and from outside, its polling and logging look like work.
+    /// Returns the number of stale holders that were at work. A lock that is released is held for the work. A leader
+    /// also holds its lock while it is idle, and from outside, its polling and logging look like work.
     pub(super) fn evidence(&self) -> u64 {
         if self.is_released { self.stale_holders } else { self.rejections }
     }

@@ -25,8 +25,8 @@ const BLOCKED_PERIODS_MAX: u32 = 2;
 /// After a force-release, the holder's child processes resume up to this much before it. Otherwise a supervisor such as
 /// `leasehold lock` usually stops them before they write, although it may need twice as long in production.
 const WORKER_HEAD_START: Duration = Duration::from_millis(250);
-/// A leader learns of a force-release up to this long after it resumes. One that works continuously reaches its fence by then,
-/// even if it was frozen between two transactions, and checks its lock before each.
+/// A leader learns of a force-release up to this long after it resumes. One that works continuously reaches its fence
+/// by then, even if it was frozen between two transactions, and checks its lock before each.
 const UNINFORMED_TIME: Duration = Duration::from_secs(1);
 /// The number of force-releases that are printed. There can be ten per second.
 const PRINTED_FORCE_RELEASES: usize = 3;

@@ -227,8 +227,8 @@ impl Timeline {
         self.holds.entry(token).and_modify(|hold| hold.fault = self.faults.len().checked_sub(1));
     }
 
-    /// Counts a line of a copy's output if it shows that the fence has rejected a stale leader. Once several groups have
-    /// had takeovers, the error may be about any of them, so the line must also have the token.
+    /// Counts a line of a copy's output if it shows that the fence has rejected a stale leader. Once several groups
+    /// have had takeovers, the error may be about any of them, so the line must also have the token.
     pub(super) fn count_fence_error(&mut self, copy: usize, line: &str) -> Option<()> {
         self.count_rejection(copy, |timeline, token| {
             let groups = timeline.groups.iter().filter(|(_, group)| group.takeovers > 0);

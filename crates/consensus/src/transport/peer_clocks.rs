@@ -3,8 +3,8 @@
 //! Fencing tokens and terms are derived from this estimate. If it is too high, a cluster that is restored later issues
 //! lower tokens and terms than this one did. If it is too low, tokens and terms are reused after a rollback. The median
 //! of three or more clocks tolerates one wrong clock. With two clocks it is impossible to determine which is wrong, so
-//! a new leader uses the later one, which keeps tokens from being reused. Between elections, an estimate that is too low
-//! only delays a raise, so the earlier one is used.
+//! a new leader uses the later one, which keeps tokens from being reused. Between elections, an estimate that is too
+//! low only delays a raise, so the earlier one is used.
 //!
 //! Readings of peers are cached and advanced by this node's monotonic clock. An election therefore needs no extra round
 //! trip, and the last reading of a leader that has just failed still serves as the third clock.

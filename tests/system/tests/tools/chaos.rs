@@ -149,8 +149,8 @@ fn idle_leader_does_not_pass_however_busy_it_looks() {
     assert!(report["advice"].to_string().contains("make the holder work continuously"), "{report}");
 }
 
-/// Takes longer than 5 s: each takeover takes over a second. The leader checks its lock right before the fence, so it gets
-/// that far only while it has not learned of the force-release. It prints nothing, and releases the lock.
+/// Takes longer than 5 s: each takeover takes over a second. The leader checks its lock right before the fence, so it
+/// gets that far only while it has not learned of the force-release. It prints nothing, and releases the lock.
 #[test]
 fn leader_passes_once_its_fence_has_rejected_three_stale_holders() {
     let script = "
