@@ -54,6 +54,8 @@ pub enum SimFault {
     FullDisk,
     /// Every sync takes seconds. Only a persistent fault.
     VerySlowDisk,
+    /// The link between a node and one peer drops messages, in one direction or both. Only a persistent fault.
+    LinkCut,
 }
 
 impl SimFault {
@@ -99,7 +101,7 @@ impl SimFault {
     /// timeout, and clients every 5 s with a 3 s timeout.
     pub(super) fn detection_delay_ms(self) -> u64 {
         match self {
-            Self::Isolate | Self::Deaf | Self::Mute | Self::Bridge => 3_000,
+            Self::Isolate | Self::Deaf | Self::Mute | Self::Bridge | Self::LinkCut => 3_000,
             // This loses no data, but a connection attempt may have to wait for its next SYN.
             Self::ClosedPorts => 2_000,
             Self::PowerCut | Self::PowerCutAll | Self::Loss | Self::ClientCut => 8_000,
@@ -136,7 +138,7 @@ impl SimFault {
             | Self::ClientKill
             | Self::ClosedPorts
             | Self::MtuBlackHole => 2,
-            Self::FullDisk | Self::VerySlowDisk => 0,
+            Self::FullDisk | Self::VerySlowDisk | Self::LinkCut => 0,
         }
     }
 
@@ -160,6 +162,7 @@ impl SimFault {
             | Self::Deaf
             | Self::Mute
             | Self::Bridge
+            | Self::LinkCut
             | Self::ClosedPorts
             | Self::MtuBlackHole => random.random_range(100..3_000),
             Self::Kill | Self::PowerCut | Self::KillAll | Self::PowerCutAll => random.random_range(20..1_500),

@@ -104,6 +104,13 @@ impl SimRun<'_> {
                         add_fault(a, b, if active.is_severe { LinkFault::Partitioned } else { LinkFault::Delayed });
                     }
                 }
+                SimFault::LinkCut => {
+                    // No client is affected, so its number selects the peer and the direction.
+                    let (peer, is_outbound) =
+                        (&others[active.client as usize / 2 % others.len()], active.client.is_multiple_of(2));
+                    let one_way = if is_outbound { LinkFault::DropForward } else { LinkFault::DropBackward };
+                    add_fault(&node, peer, if active.is_severe { LinkFault::Partitioned } else { one_way });
+                }
                 SimFault::ClientCut => {
                     let client = client_name(active.client);
                     for id in nodes.iter().filter(|id| active.is_severe || **id == active.node) {

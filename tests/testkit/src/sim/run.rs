@@ -192,8 +192,10 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     run.check_skewed_clock();
     run.run_rollback_scenario(options.seed)?;
     run.run_persistent_fault_scenario(service_plan)?;
-    if run.env.monitor.violations().is_empty() && !options.disables_step_downs {
-        run.run_persistent_fault_scenario(Plan::for_question(options, run.env.nodes.len()))?;
+    for plan in [Plan::for_majority, Plan::for_question] {
+        if run.env.monitor.violations().is_empty() && !options.disables_step_downs {
+            run.run_persistent_fault_scenario(plan(options, run.env.nodes.len()))?;
+        }
     }
     run.env.nodes.keys().for_each(|id| deferral::record_stats(&run.env.monitor, *id, false));
     let trace_text = run.env.monitor.trace_text();
@@ -368,6 +370,7 @@ impl SimRun<'_> {
             | SimFault::Deaf
             | SimFault::Mute
             | SimFault::Bridge
+            | SimFault::LinkCut
             | SimFault::ClientCut => self.apply_link_faults(),
         }
     }

@@ -25,6 +25,7 @@ pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
         only_fault: arguments.only_fault,
         persistent_fault: arguments.persistent_fault,
         backlog: arguments.backlog,
+        rounds: arguments.rounds,
         question: arguments.question,
         disables_step_downs: arguments.no_step_downs,
         websocket: arguments.websocket,

@@ -15,6 +15,7 @@ use crate::sim::{InjectedFault, SimFault, SimOptions, TargetRole};
 const SERVICE_SALT: u64 = 0x7065_7273_6973_7473;
 const COMPOUND_SALT: u64 = 0x636f_6d70_6f75_6e64;
 const QUESTION_SALT: u64 = 0x7175_6573_7469_6f6e;
+const MAJORITY_SALT: u64 = 0x6d61_6a6f_7269_7479;
 
 /// The faults that can persist, and their relative probabilities. Those that heartbeats do not reveal are the most
 /// frequent.
@@ -69,6 +70,8 @@ pub(in crate::sim) struct Plan {
     pub(super) question: Question,
     /// Whether one node or all nodes are at their memory limit when the question is asked.
     pub(super) lacks_memory: bool,
+    /// If not 0, the scenario instead draws its own faults this many times, and checks only the healthy majority.
+    pub(super) rounds: u64,
     /// For the remaining choices.
     pub(super) random: StdRng,
 }
@@ -90,6 +93,13 @@ impl Plan {
         let question = options.question.or(options.only_fault.is_none().then_some(drawn))?;
         let has_fault = random.random_ratio(4, 5);
         (question != Question::None).then(|| Self::draw(options, voters, question, has_fault, random))
+    }
+
+    /// Returns the scenario that checks the healthy majority, if the options ask for it.
+    pub(in crate::sim) fn for_majority(options: &SimOptions, voters: usize) -> Option<Self> {
+        let (rounds, random) = (options.rounds, StdRng::seed_from_u64(options.seed ^ MAJORITY_SALT));
+        let (faults, backlog, question) = (Vec::new(), Backlog::None, Question::None);
+        (rounds > 0 && voters >= 3).then_some(Self { faults, backlog, question, lacks_memory: false, rounds, random })
     }
 
     pub(in crate::sim) fn has_backlog(&self) -> bool {
@@ -123,7 +133,7 @@ impl Plan {
         let is_drawn = compound.random_ratio(1, one_in) && options.only_fault.is_none();
         let backlog = options.backlog.or(is_drawn.then_some(drawn)).filter(|_| voters >= 3).unwrap_or(Backlog::None);
         let lacks_memory = question != Question::None && compound.random_ratio(1, 6);
-        Self { faults, backlog, question, lacks_memory, random }
+        Self { faults, backlog, question, lacks_memory, rounds: 0, random }
     }
 }
 

@@ -1,11 +1,12 @@
 //! After recovery, leaves faults in place on an otherwise healthy cluster.
 //!
 //! Random faults end after a few seconds, so a cluster that merely waits for their end passes. Here it must serve during
-//! the faults ([`service`]), and an operator's checks must tell the truth ([`questions`]). Both are part of C13.
+//! the faults ([`service`], [`majority`]), and an operator's checks must be true ([`questions`]). All are part of C13.
 
 mod backlog;
 mod choice;
 mod expectations;
+mod majority;
 mod plain_raft;
 mod probe;
 mod questions;
@@ -42,6 +43,7 @@ use crate::workload::WireRecorder;
 
 /// Hosts whose names start with this have the cluster secret, so they are served even if access tokens are required.
 pub(super) const HOST_NAME: &str = "probe";
+const MAJORITY_HOST_NAME: &str = "probe-of-majority";
 const QUESTION_HOST_NAME: &str = "probe-after-question";
 /// Above the worker numbers of all other clients.
 const FIRST_WORKER: u32 = 1_000_000;
@@ -58,7 +60,11 @@ impl SimRun<'_> {
             // If the admin was stopped during a revocation, this host still reads from all nodes continuously.
             self.env.sim.crash(revocation_probe::HOST_NAME);
         }
-        let host = if plan.question == Question::None { HOST_NAME } else { QUESTION_HOST_NAME };
+        let host = match plan.question {
+            Question::None if plan.rounds > 0 => MAJORITY_HOST_NAME,
+            Question::None => HOST_NAME,
+            _ => QUESTION_HOST_NAME,
+        };
         let (random, probes, idle, lagging) = (plan.random.clone(), BTreeMap::new(), CancellationToken::new(), vec![]);
         with_fast_lookups(|| PersistentFaultRun { run: self, plan, random, host, probes, idle, lagging }.execute())
     }
@@ -88,10 +94,12 @@ impl PersistentFaultRun<'_, '_> {
                 self.run.env.monitor.log(format_args!("question: idle {}, {scenario:?}", !self.idle.is_cancelled()));
                 return self.ask_and_check(self.plan.question, &scenario);
             }
-            self.check_during_fault(&scenario)?;
-            self.run.end_faults(|_, _| true);
-            self.end_lag_and_start_nodes();
-            self.wait_until_healthy(Moment::now(), None, "after the faults")?;
+            if self.plan.rounds > 0 {
+                self.check_majority_in_rounds(leader)?;
+            } else {
+                self.check_during_fault(&scenario)?;
+            }
+            self.heal()?;
         }
         self.end_lag_and_start_nodes();
         self.run.env.sim.crash(self.host);
@@ -120,6 +128,13 @@ impl PersistentFaultRun<'_, '_> {
         Ok(leader)
     }
 
+    /// Ends all faults. Returns the leader once the cluster is healthy, or `None` after a violation.
+    fn heal(&mut self) -> Result<Option<u64>> {
+        self.run.end_faults(|_, _| true);
+        self.end_lag_and_start_nodes();
+        self.wait_until_healthy(Moment::now(), None, "after the faults")
+    }
+
     fn end_lag_and_start_nodes(&mut self) {
         self.lagging.clear();
         bandwidth::limit(Vec::new(), 0);
@@ -130,7 +145,11 @@ impl PersistentFaultRun<'_, '_> {
     /// Also makes the preferred node the leader, so that no transfer is due while leader changes are counted.
     fn start_probes(&mut self) {
         let env = &mut self.run.env;
-        let first_lock = if self.host == HOST_NAME { 0 } else { u64::from(u32::MAX) };
+        let first_lock = match self.host {
+            HOST_NAME => 0,
+            QUESTION_HOST_NAME => u64::from(u32::MAX),
+            _ => u64::MAX / 2,
+        };
         let options = env.client_options(&mut self.random);
         for (worker, &node) in (FIRST_WORKER..).zip(env.nodes.keys()) {
             let recorder = Arc::new(WireRecorder::new(worker));
@@ -231,8 +250,6 @@ impl PersistentFaultRun<'_, '_> {
             let stream_fault = self.run.active_faults.last().and_then(|active| active.stream_fault);
             faults.push(PlacedFault { injected, stream_fault, node });
         }
-        let env = &self.run.env;
-        let round_trip_ms = env.topology.round_trip_max_ms() + 2 * u64::from(env.base_latency.subsec_millis());
         Ok(Scenario {
             faults,
             leader,
@@ -240,15 +257,20 @@ impl PersistentFaultRun<'_, '_> {
             voters,
             lagging: self.lagging.clone(),
             transfer_ms,
-            round_trip_ms,
+            round_trip_ms: self.round_trip_ms(),
             slow_sync_ms,
         })
+    }
+
+    fn round_trip_ms(&self) -> u64 {
+        self.run.env.topology.round_trip_max_ms() + 2 * u64::from(self.run.env.base_latency.subsec_millis())
     }
 
     /// Injects a fault that does not end by itself.
     fn inject_fault(&mut self, fault: SimFault, node: u64) {
         let (start_step, duration_steps) = (self.run.step, u64::MAX - self.run.step);
-        self.run.inject_fault(ScheduledFault { start_step, fault, node, client: 0, is_severe: true, duration_steps });
+        let (client, is_severe) = if fault == SimFault::LinkCut { self.random.random() } else { (0, true) };
+        self.run.inject_fault(ScheduledFault { start_step, fault, node, client, is_severe, duration_steps });
     }
 
     fn record_violation(&self, problem: &str) {
