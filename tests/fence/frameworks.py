@@ -16,9 +16,9 @@ from pathlib import Path
 from zoo.chaos import ENVIRONMENT, ROOT
 
 from .databases import FILES, OWNER, PASSWORD, Database, Server
+from .rules.steps import FUTURE, admits
 
 SOURCES = Path(__file__).with_name("programs")
-FUTURE = "'2999-01-01'"
 PYTHON = [sys.executable]
 ALEMBIC = [*PYTHON, "-m", "alembic"]
 DJANGO = ["DJANGO_SETTINGS_MODULE=settings", *PYTHON]
@@ -117,20 +117,10 @@ class Project:
 
     def check_fence(self) -> None:
         db = Database(self.server, self.database)
-
-        def is_accepted(token: int) -> bool:
-            try:
-                with db.transaction():
-                    db.fence("installed", token)
-            except db.error as error:
-                assert "stale fencing token" in str(error), error
-                return False
-            return True
-
-        assert is_accepted(5) and not is_accepted(4) and is_accepted(6)
+        assert admits(db, "installed", 5) and not admits(db, "installed", 4) and admits(db, "installed", 6)
         db.sql(self.server.cleanup_sql(FUTURE))
         assert db.sql("SELECT COUNT(*) FROM leasehold_fences") == 0
-        assert not is_accepted(5) and is_accepted(6)
+        assert not admits(db, "installed", 5) and admits(db, "installed", 6)
         db.connection.close()
 
 

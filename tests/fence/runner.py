@@ -18,6 +18,7 @@ from zoo import chaos
 
 from . import databases, frameworks, rules
 from .databases import Database, Server
+from .rules.steps import FUTURE
 
 COPIES = 3
 CLEANUP_INTERVAL = 0.05
@@ -80,7 +81,7 @@ class Run:
                 while not is_done():
                     assert process.poll() is None, f"the run ended first: {self.takeovers} takeovers, {self.count_errors()}"
                     assert len(self.read("starts")) <= COPIES, f"a copy exited:\n{self.read('*.out')[-4000:]}{self.read('*.err')[-4000:]}"
-                    db.sql(server.cleanup_sql(frameworks.FUTURE))
+                    db.sql(server.cleanup_sql(FUTURE))
                     self.floors.add(db.sql(f"SELECT MAX(token) FROM {floor_table}"))
                     time.sleep(CLEANUP_INTERVAL)
             finally:
