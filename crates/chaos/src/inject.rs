@@ -43,7 +43,7 @@ pub(super) struct Injector<'a> {
 impl Injector<'_> {
     /// Injects faults until shortly before the end of the run. If this is canceled, call [`Self::heal`].
     pub(super) async fn follow_plan(&mut self, seed: u64) -> Result<(), Failure> {
-        let (recorder, Budget { faults, start, duration }) = (self.recorder, self.budget);
+        let (recorder, Budget { faults, duration, .. }) = (self.recorder, self.budget);
         let margin = MARGIN_MAX.min(duration / 10);
         let has_warmed_up =
             |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
@@ -59,7 +59,7 @@ impl Injector<'_> {
                 && (faults.0.len() == 1 || self.is_force_release_due(force_time <= other_time + HEAD_START));
             let Some(step) = (if is_forced { force_releases.next() } else { others.next() }) else { return Ok(()) };
             let pause = if is_forced { Duration::ZERO } else { step.pause };
-            if started + pause + margin >= start + duration {
+            if started + pause + margin >= self.budget.end() {
                 return Ok(());
             }
             sleep(pause).await;
