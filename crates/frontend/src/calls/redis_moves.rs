@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use leasehold_consensus::time_to_counter;
 use leasehold_proto::v1;
-use leasehold_state_machine::{Operation, Outcome, OwningSide, RaiseCounters, RedisMove, Role, SetRedisMove};
+use leasehold_state_machine::{
+    LEVEL_RAISE_TOKENS, Operation, Outcome, OwningSide, RaiseCounters, RedisMove, Role, SetRedisMove,
+};
 
 use super::authorization::ALL_NAMESPACES;
 use super::{CallHandler, CallTiming};
@@ -47,7 +49,12 @@ impl CallHandler {
             if message.token_min > 0 {
                 // The clock bounds the value, so that no client can use up the tokens or put them ahead of M86.
                 let minimum = message.token_min.min(time_to_counter(Duration::from_millis(self.node.unix_ms())));
-                self.submit_for_move(Operation::RaiseCounters(RaiseCounters { minimum }), time, &client).await?;
+                // The older command also discards the records of released leases (M60).
+                let raise = match self.node.state().level() {
+                    LEVEL_RAISE_TOKENS.. => Operation::RaiseTokens { minimum },
+                    _ => Operation::RaiseCounters(RaiseCounters { minimum }),
+                };
+                self.submit_for_move(raise, time, &client).await?;
             }
             Ok(v1::SetRedisMoveResponse {})
         };

@@ -8,7 +8,10 @@ mod interrupted;
 mod page;
 mod pause;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
+use leasehold_client::{
+    Acquisition, Client, ClientOptions, LossReason, OwningSide, RedisMove, Renewed, SetRedisMoveRequest, Wait,
+};
 use leasehold_testkit::clients::tools::{self, Launcher};
 use leasehold_testkit::clients::{Program, RespConnection};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
@@ -101,4 +104,33 @@ async fn double_locking_prints_what_the_page_shows() -> Result<()> {
     python.env("LEASEHOLD_HTTP", cluster.node(1).http_address());
     let printed = Program::start("double locking", python)?.finish(WORKLOAD_TIMEOUT).await?;
     page.check_output("Double locking", &printed.join("\n"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn raising_tokens_for_an_import_keeps_the_records_of_released_leases() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    let cluster = Cluster::start(ClusterOptions::default()).await?;
+    let options = ClientOptions::new(cluster.endpoints());
+    let client = Client::connect(options.clone()).await?;
+    let acquire_and_release = async || {
+        let Acquisition::Acquired(grant) = client.raw(["a"]).run(Wait::Try).await? else { bail!("a is held") };
+        client.release("a", grant.token).await?;
+        Ok(grant)
+    };
+    let first = acquire_and_release().await?;
+    // Each call raises the tokens only as far as the clock. Records are kept for 100,000 lease numbers.
+    let mut request = SetRedisMoveRequest { record: None, previous_version: 0, token_min: u64::MAX };
+    loop {
+        let (namespace, version, owner) =
+            ("moved".to_owned(), request.previous_version + 1, OwningSide::Cluster.into());
+        request.record = Some(RedisMove { namespace, version, owner, ..RedisMove::default() });
+        leasehold_client::set_redis_move(&options, &request).await?;
+        request.previous_version = version;
+        if acquire_and_release().await?.token.0 > first.token.0 + 200_000 {
+            break;
+        }
+    }
+    let renewed = client.renew(&first.lease, None).await?;
+    ensure!(matches!(renewed, Renewed::Ended { reason: Some(LossReason::Released) }), "{renewed:?}");
+    Ok(())
 }
