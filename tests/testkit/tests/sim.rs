@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// Runs `sim` with three nodes and without the scenarios that the seeds in these tests were not chosen for.
 fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
-    run_sim_as_drawn(&[&["--voters", "3", "--backlog", "none", "--ask", "none"], args].concat())
+    run_sim_as_drawn(&[&["--voters", "3", "--backlog", "none", "--rounds", "0", "--ask", "none"], args].concat())
 }
 
 fn run_sim_as_drawn(args: &[&str]) -> Result<(Output, Value)> {
@@ -99,14 +99,15 @@ fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn delayed_election_counts_as_an_outage() {
-    for seed in [
+    for (seed, fault) in [
         // At a round trip of 256 ms, a kill interrupts the first election after all nodes have restarted.
-        "1519",
+        ("1519", "kill-all"),
         // At 300 ms, the leader exits on a disk error, and is back before a follower has tried to connect to it.
-        "202",
+        ("202", "failing-disk"),
     ] {
         let (output, summary) = run_sim(&["--seed", seed, "--once"]).unwrap();
         assert!(output.status.success(), "seed {seed}: {}", violations_text(&summary));
+        assert!(summary["cases"][format!("delayed elections/after {fault}")].as_u64() > Some(0), "{summary}");
     }
 }
 
@@ -193,9 +194,9 @@ fn websocket_holds_keep_guarantees_under_faults() {
 }
 
 /// Runs a seed twice without random faults.
-const NO_RANDOM_FAULTS: &str = "--steps 1 --clients 4";
+const NO_RANDOM_FAULTS: &str = "--steps 1 --clients 4 --rounds 0";
 /// Runs a seed as the simulation tier draws it, but once and with a tenth of the random faults.
-const SHORT_RUN: &str = "--steps 1000 --once";
+const SHORT_RUN: &str = "--steps 1000 --rounds 0 --once";
 
 /// Checks that a run passes, and returns the counts of its cases.
 fn passing_cases(args: &str) -> Result<Value> {
@@ -226,15 +227,26 @@ fn lagging_follower_is_neither_stopped_nor_given_up_too_early() {
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn two_nodes_with_closed_ports_do_not_win_elections_in_turn() {
-    passing_cases(&format!("--seed 731 {SHORT_RUN}")).unwrap();
+    let cases = passing_cases(&format!("--seed 731 {SHORT_RUN}")).unwrap();
+    for role in ["leader", "follower"] {
+        assert_eq!(cases[format!("persistent faults/closed-ports:{role}")], 1, "{cases}");
+    }
 }
 
-/// Seed 465 runs at format level 1. In seed 796, a check takes 2 s.
+/// Format level 1 has no shared locks. At distant sites, a check takes seconds.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn approval_counts_for_its_whole_time() {
-    for seed in ["465", "796"] {
-        passing_cases(&format!("--seed {seed} {SHORT_RUN}")).unwrap();
+    let distant = format!("--voters 5 --round-trip 300 --backlog none --ask can-stop-wait {NO_RANDOM_FAULTS} --once");
+    for (args, case) in [
+        (format!("--seed 465 --level 1 {SHORT_RUN}"), "can-stop-wait no"),
+        (format!("--seed 796 {SHORT_RUN}"), "can-stop-wait no"),
+        (format!("--seed 6 {distant}"), "no near the end of an approval"),
+    ] {
+        let cases = passing_cases(&args).unwrap();
+        for case in ["can-stop-wait yes", case] {
+            assert!(cases[format!("answers/{case}")].as_u64() > Some(0), "{args}: {cases}");
+        }
     }
 }
 
@@ -249,15 +261,21 @@ fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn removal_that_took_effect_is_not_reported_as_rejected() {
-    passing_cases("--seed 964 --once").unwrap();
+    let cases = passing_cases("--seed 964 --once").unwrap();
+    assert_eq!(cases["membership changes/removals without a response"], 1, "{cases}");
 }
 
-/// The persistent fault begins 2 s after an unrelated step-down of another node, or 10 s after one of the same node.
+/// The leader loses large packets, in seed 1296 while a node is still backing off after an unrelated step-down.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn step_down_that_helped_does_not_lengthen_the_next_outage() {
-    for seed in [1296, 1338] {
-        passing_cases(&format!("--seed {seed} --once")).unwrap();
+    for (seed, follows_step_down) in [(1296, 1), (1338, 0)] {
+        let cases = passing_cases(&format!("--seed {seed} --once")).unwrap();
+        assert_eq!(cases["persistent faults/mtu-black-hole:leader"], 1, "{cases}");
+        assert_eq!(
+            cases["persistent fault cases/leader-replaced-soon-after-a-step-down"], follows_step_down,
+            "{cases}"
+        );
     }
 }
 
@@ -297,6 +315,38 @@ fn five_nodes_that_wait_for_a_snapshot_resume_as_soon_as_plain_raft() {
     let cases = passing_cases(&format!("{scenario} {NO_RANDOM_FAULTS}")).unwrap();
     assert_eq!(cases["lagging followers/snapshot"], 2, "{cases}");
     assert_eq!(cases["compared with plain Raft/plain Raft is as slow"], 1, "{cases}");
+}
+
+/// Runs only rounds of these faults, on three nodes at one site.
+fn majority_cases(seed: u64, rounds: u64, without: &str) -> Result<Value> {
+    let only_rounds =
+        "--steps 1 --clients 4 --persistent none --backlog none --ask none --once --voters 3 --round-trip 0";
+    let without = format!("{without},mtu-black-hole,deaf,mute,isolate,delay,kill,power-cut,slow-disk");
+    passing_cases(&format!("--seed {seed} {only_rounds} --rounds {rounds} --without {without}"))
+}
+
+/// Takes longer than 5 s: runs a short simulation. The leader loses its link to one follower, and then its disk.
+#[test]
+fn followers_replace_a_leader_that_cannot_know_whether_they_could() {
+    let cases = majority_cases(22, 3, "closed-ports").unwrap();
+    assert!(cases["healthy majority/rounds with several faults on the leader"].as_u64() > Some(0), "{cases}");
+}
+
+/// The ports of six leaders are closed in turn.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn earlier_faults_do_not_delay_the_replacement_of_a_leader() {
+    let cases = majority_cases(3, 6, "disk-pause").unwrap();
+    assert_eq!(cases["healthy majority/fifth or later rounds"], 2, "{cases}");
+}
+
+/// The only node that can win has just lost its own leadership. Its successor has a very slow disk, and commits
+/// just often enough to renew its lease.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn former_leader_does_not_hold_up_the_next_election() {
+    let cases = passing_cases("--seed 20527 --once").unwrap();
+    assert!(cases["healthy majority/rounds with several faults on the leader"].as_u64() > Some(1), "{cases}");
 }
 
 #[test]

@@ -1,10 +1,9 @@
-//! The one judgement of a voter (RULES.md, M123): how soon could it durably append the next entry?
+//! The one judgement of a voter (RULES.md, M123): can the cluster rely on it?
 //!
-//! Step-downs, exits, transfers, removals, health and the metrics all derive from [`Assessment::new`]. A voter without
-//! recent evidence has no assessment, so it never counts towards a quorum.
+//! Exits, transfers, removals, health and the metrics all derive from [`Assessment::new`]. Pre-votes do not. A voter
+//! without recent evidence has no assessment, so it never counts towards a quorum.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use crate::raft::progress::{Evidence, Progress, StallLimits};
 use crate::types::RaftId;
@@ -36,75 +35,43 @@ impl Problem {
     }
 }
 
-/// What voters are measured against.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Baseline {
-    /// A voter below this log index is lagging.
-    pub(crate) index: u64,
-    /// A catch-up that has not advanced for this long is stuck.
-    pub(crate) catch_up_timeout: Duration,
-    pub(crate) limits: StallLimits,
-}
-
-impl Baseline {
-    pub(crate) fn new(index: u64, limits: StallLimits) -> Self {
-        Self { index, catch_up_timeout: limits.failed, limits }
-    }
-}
-
 #[derive(Debug, Clone)]
 pub(crate) struct Assessment {
-    /// How soon the voter could store an entry from a new leader. `Duration::MAX` if there is no such estimate.
-    pub(crate) delay: Duration,
     pub(crate) problems: BTreeSet<Problem>,
     /// `None` for a build before 0.3.0, which is assumed to reach every node.
     pub(crate) report: Option<Progress>,
 }
 
 impl Assessment {
-    pub(crate) fn new(evidence: Evidence, baseline: Baseline) -> Self {
-        let Baseline { index, catch_up_timeout, limits } = baseline;
-        let (now, never) = (Duration::ZERO, Duration::MAX);
-        let Some(report) = evidence.report else {
-            let rules = [(Problem::Approved, evidence.is_approved), (Problem::Lagging, evidence.index < index)];
-            let problems = rules.into_iter().filter_map(|(problem, applies)| applies.then_some(problem)).collect();
-            return Self { delay: never, problems, report: None };
-        };
-        let was_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
-        let hung_after = if was_slow { limits.sustained } else { limits.failed };
-        let longest_sync = report.disk_stall.max(report.last_sync);
-        // A new leader would restart a catch-up that advances. It could only improve on one that is stuck.
-        let is_advancing = report.append_age.is_some_and(|age| age < catch_up_timeout);
-        // Each problem, whether the voter has it, and the delay that it implies beyond the measured one.
-        let rules = [
-            (Problem::Stopping, report.is_stopping, never),
-            (Problem::Approved, evidence.is_approved, now),
-            (Problem::HungDisk, longest_sync >= hung_after, now),
-            (Problem::SlowDisk, (limits.slow_sync..hung_after).contains(&longest_sync), now),
-            (Problem::FullDisk, report.lacks_disk_space, now),
-            (Problem::NoDescriptors, report.lacks_descriptors, limits.sustained),
-            (Problem::Starved, report.lacks_cpu, limits.failed),
-            (Problem::Detached, evidence.is_detached, now),
-            (Problem::Lagging, report.stored_index < index, if is_advancing { never } else { now }),
-            (Problem::Stalled, report.log_stall >= hung_after, now),
-            (Problem::SlowApply, report.durable_index < index, now),
-        ];
-        let found = rules.into_iter().filter(|(_, applies, _)| *applies);
-        let measured = longest_sync.max(report.log_stall);
-        Self {
-            delay: found.clone().map(|(.., delay)| delay).fold(measured, Duration::max),
-            problems: found.map(|(problem, ..)| problem).collect(),
-            report: Some(report),
+    /// A voter below the log index `index` is lagging.
+    pub(crate) fn new(evidence: Evidence, index: u64, limits: StallLimits) -> Self {
+        let mut rules = vec![(Problem::Approved, evidence.is_approved)];
+        if let Some(report) = &evidence.report {
+            let was_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
+            let hung_after = if was_slow { limits.sustained } else { limits.failed };
+            let longest_sync = report.disk_stall.max(report.last_sync);
+            rules.extend([
+                (Problem::Stopping, report.is_stopping),
+                (Problem::HungDisk, longest_sync >= hung_after),
+                (Problem::SlowDisk, (limits.slow_sync..hung_after).contains(&longest_sync)),
+                (Problem::FullDisk, report.lacks_disk_space),
+                (Problem::NoDescriptors, report.lacks_descriptors),
+                (Problem::Starved, report.lacks_cpu),
+                (Problem::Detached, evidence.is_detached),
+                (Problem::Lagging, report.stored_index < index),
+                (Problem::Stalled, report.log_stall >= hung_after),
+                (Problem::SlowApply, report.durable_index < index),
+            ]);
+        } else {
+            rules.push((Problem::Lagging, evidence.index < index));
         }
+        let problems = rules.into_iter().filter_map(|(problem, applies)| applies.then_some(problem)).collect();
+        Self { problems, report: evidence.report }
     }
 
     /// Returns whether the cluster can rely on the voter.
     pub(crate) fn is_working(&self) -> bool {
         self.problems.is_empty()
-    }
-
-    pub(crate) fn works_or_only_lags(&self) -> bool {
-        self.problems.iter().all(|problem| matches!(problem, Problem::Lagging | Problem::SlowApply))
     }
 
     pub(crate) fn can_commit(&self) -> bool {
@@ -143,18 +110,12 @@ impl Voters {
     pub(crate) fn assess(
         sets: Vec<BTreeSet<RaftId>>,
         evidence: impl IntoIterator<Item = (RaftId, Evidence)>,
-        baseline: Baseline,
+        index: u64,
+        limits: StallLimits,
     ) -> Self {
         let voters = evidence.into_iter().filter(|(id, _)| sets.iter().any(|voters| voters.contains(id)));
-        let assessed = voters.map(|(id, evidence)| (id, Assessment::new(evidence, baseline))).collect();
+        let assessed = voters.map(|(id, evidence)| (id, Assessment::new(evidence, index, limits))).collect();
         Self { sets, assessed }
-    }
-
-    /// Returns whether every voter works, and reaches every other one.
-    pub(crate) fn are_all_working(&self) -> bool {
-        self.sets.iter().flatten().all(|id| {
-            self.assessed.get(id).is_some_and(Assessment::is_working) && self.unlinked_peers(*id).next().is_none()
-        })
     }
 
     /// Returns whether the included voters are a quorum, whatever their links.

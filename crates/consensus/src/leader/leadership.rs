@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::raft::AppendEntriesRequest;
 use openraft::{Instant as _, ServerState};
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,7 +20,7 @@ use crate::raft::progress::{Evidence, StallLimits};
 use crate::raft::{Raft, server_changes};
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
-use crate::types::{LeaderId, LogId, Member, NodeNumber, RaftId, Role};
+use crate::types::{LeaderId, Member, NodeNumber, RaftId, Role, TypeConfig};
 
 /// How often the age of the last contact is checked.
 const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -36,8 +37,8 @@ pub(crate) struct Leadership {
     known_leader: KnownLeader,
     server_changes: watch::Receiver<()>,
     commit_history: Mutex<CommitHistory>,
-    /// The latest leader that sent this node a commit index, and that index.
-    reported_commit: Mutex<Option<(LeaderId, u64)>>,
+    /// What the latest leader has sent with its appends.
+    leader_report: Mutex<Option<LeaderReport>>,
     /// Monotonic time, in ms, of the last message from a leader with a quorum, or 0 if there has been none.
     last_contact_ms: AtomicU64,
     /// The number of live [`super::transfer::ProposalPause`] guards. Proposals pause while it is above 0.
@@ -74,6 +75,15 @@ impl KnownLeader {
     }
 }
 
+#[derive(Clone, Copy)]
+struct LeaderReport {
+    leader: LeaderId,
+    /// This node may not have those entries yet.
+    commit_index: u64,
+    /// The leader's last log index if it yields, or 0 if it yields because it has no quorum.
+    stalled_at: Option<u64>,
+}
+
 /// A leadership that no quorum has acknowledged yet. The leader may have been partitioned before the first
 /// acknowledgement.
 struct UnconfirmedLeadership {
@@ -99,7 +109,7 @@ impl Leadership {
         known_leader: KnownLeader,
         stop: CancellationToken,
     ) -> Arc<Self> {
-        let (commit_history, reported_commit, last_contact_ms, proposal_pauses, manual_transfer_term, commit_latency) =
+        let (commit_history, leader_report, last_contact_ms, proposal_pauses, manual_transfer_term, commit_latency) =
             Default::default();
         let this = Arc::new(Self {
             raft: raft.clone(),
@@ -110,7 +120,7 @@ impl Leadership {
             known_leader,
             server_changes: server_changes::watch(raft),
             commit_history,
-            reported_commit,
+            leader_report,
             last_contact_ms,
             proposal_pauses,
             manual_transfer_term,
@@ -208,14 +218,24 @@ impl Leadership {
         peers.into_iter().filter_map(|(id, peer)| Some((id, evidence(id, &peer)?))).collect()
     }
 
-    pub(crate) fn record_commit(&self, leader: LeaderId, commit: Option<LogId>) {
-        let mut reported = self.reported_commit.lock();
-        *reported = commit.map(|commit| (leader, commit.index)).max(*reported);
+    /// Ignores the appends of a deposed leader.
+    pub(crate) fn record_append(&self, append: &AppendEntriesRequest<TypeConfig>, stalled_at: Option<u64>) {
+        let (leader, commit) = (append.vote.leader_id, append.leader_commit);
+        let mut report = self.leader_report.lock();
+        if report.is_none_or(|last| last.leader <= leader) {
+            let earlier = report.filter(|last| last.leader == leader).map_or(0, |last| last.commit_index);
+            *report =
+                Some(LeaderReport { leader, commit_index: commit.map_or(0, |id| id.index).max(earlier), stalled_at });
+        }
     }
 
-    /// Returns the commit index that `leader` has reported, even if this node does not have those entries yet.
-    fn reported_commit(&self, leader: LeaderId) -> u64 {
-        self.reported_commit.lock().filter(|(reporter, _)| *reporter == leader).map_or(0, |(_, index)| index)
+    fn report_of(&self, leader: LeaderId) -> Option<LeaderReport> {
+        self.leader_report.lock().filter(|report| report.leader == leader)
+    }
+
+    /// Returns `None` unless `leader` yields.
+    pub(super) fn stalled_at(&self, leader: LeaderId) -> Option<u64> {
+        self.report_of(leader)?.stalled_at
     }
 
     /// Records that a message from a leader has just arrived.
@@ -257,7 +277,7 @@ impl Leadership {
     pub(crate) fn commit_index(&self) -> u64 {
         let leader = self.raft.server_metrics().borrow_watched().vote.leader_id;
         let raft_committed = self.raft.data_metrics().borrow_watched().cluster_committed.map_or(0, |id| id.index);
-        raft_committed.max(self.reported_commit(leader))
+        raft_committed.max(self.report_of(leader).map_or(0, |report| report.commit_index))
     }
 
     /// Returns the number of entries that are known to be committed but not yet applied on this node.

@@ -11,7 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_proto::peer as pb;
 
 use crate::apply::published::PublishedState;
-use crate::leader::assessment::{Assessment, Baseline};
+use crate::leader::assessment::Assessment;
 use crate::leader::leadership::Leadership;
 use crate::options::Tuning;
 use crate::raft::{Raft, membership};
@@ -125,8 +125,8 @@ impl Prober {
         let has_same_leader =
             response.leader.is_some() && response.leader.map(RaftId) == *self.leadership.known_leader().borrow();
         let voters: BTreeSet<RaftId> = membership.voter_ids().collect();
-        let baseline = required_index.map(|index| Baseline::new(index, self.leadership.stall_limits()));
-        let is_healthy = baseline.is_some_and(|baseline| Assessment::new(response.into(), baseline).can_lead(&voters));
+        let assess = |index| Assessment::new(response.into(), index, self.leadership.stall_limits());
+        let is_healthy = required_index.is_some_and(|index| assess(index).can_lead(&voters));
         // A build before 0.3.0 reports its links only here.
         let reached = response.round_trips.iter().filter(|to| voters.iter().any(|voter| voter.number() == to.node));
         let reaches_quorum = 2 * (1 + reached.count()) > voters.len();

@@ -9,13 +9,13 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 
-use crate::leader::assessment::{Baseline, Voters};
+use crate::leader::assessment::Voters;
 use crate::leader::health::{CPU_REMEDY, ClusterHealth, DESCRIPTORS_REMEDY, DISK_REMEDY, LINK_REMEDY, SPACE_REMEDY};
 use crate::leader::leadership::Leadership;
 use crate::raft::membership;
 use crate::raft::progress::{Evidence, Progress, StallLimits};
 use crate::storage::log::LogStore;
-use crate::types::{RaftId, Role};
+use crate::types::{RaftId, Role, Vote};
 
 pub(crate) const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Under load, an echo queues behind forwarded commands, whose responses then prove the link. The echoes after a
@@ -103,18 +103,21 @@ struct StallTimers {
     leader_echoes: StallTimer,
     /// The shorter of `leader_echoes` and the stall of that link.
     leader_stall: Duration,
+    /// Runs while the leader is yielding, and this node has nothing left to store or apply.
+    idle_under_yielding_leader: StallTimer,
+    /// The vote whose lease is void, and since when.
+    void_lease: Option<(Vote, Duration)>,
     descriptors: StallTimer,
     pauses: PauseHistory,
     lacks_cpu: bool,
     lacks_disk_space: bool,
     is_backing_off: bool,
-    step_down_delay: Duration,
     links: BTreeMap<RaftId, EchoState>,
 }
 
 pub(crate) struct StallMonitor {
     pub(crate) leadership: Arc<Leadership>,
-    log: LogStore,
+    pub(super) log: LogStore,
     timers: Mutex<StallTimers>,
     pub(crate) is_stopping: AtomicBool,
 }
@@ -125,7 +128,7 @@ impl StallMonitor {
         Arc::new(Self { leadership, log, timers, is_stopping })
     }
 
-    /// Records progress that stores no entry yet: a step in the search for the matching entry, or of a snapshot.
+    /// Records progress in the transfer or installation of a snapshot.
     pub(crate) fn record_catch_up_step(&self) {
         self.timers.lock().appends.sample(None);
     }
@@ -139,9 +142,14 @@ impl StallMonitor {
         }
     }
 
-    pub(super) fn record_backoff(&self, is_backing_off: bool, step_down_delay: Duration) {
-        let mut timers = self.timers.lock();
-        (timers.is_backing_off, timers.step_down_delay) = (is_backing_off, step_down_delay);
+    pub(super) fn record_backoff(&self, is_backing_off: bool) {
+        self.timers.lock().is_backing_off = is_backing_off;
+    }
+
+    /// Returns for how long the lease of `vote` has been void, if it is.
+    pub(super) fn void_time(&self, vote: Vote) -> Option<Duration> {
+        let (_, since) = self.timers.lock().void_lease.filter(|(void, _)| *void == vote)?;
+        Some(self.leadership.published.clock.monotonic().saturating_sub(since))
     }
 
     /// Returns the number of responses so far.
@@ -166,16 +174,22 @@ impl StallMonitor {
         let (limits, term, syncs) = (leadership.stall_limits(), leadership.term(), self.log.sync_status());
         let is_leader = leadership.role() == Role::Leader;
         let applied = leadership.published.applied_index();
-        let target = {
+        let (last, committed) = {
             let metrics = leadership.raft.data_metrics();
             let metrics = metrics.borrow_watched();
-            // A follower cannot apply a committed entry until the leader has confirmed that their logs match. That
-            // wait is the leader's stall, and must not count against the follower.
-            if is_leader { metrics.last_log } else { metrics.local_committed }.map_or(0, |id| id.index)
+            (metrics.last_log, metrics.local_committed)
         };
+        // A follower cannot apply a committed entry until the leader has confirmed that their logs match. That wait is
+        // the leader's stall, and must not count against the follower.
+        let target = if is_leader { last } else { committed }.map_or(0, |id| id.index);
         let (now, contact_age) = (leadership.published.clock.monotonic(), leadership.leader_contact_age());
         let leader = leadership.with_current_leader(|leader, _| leader);
         let members = membership::latest(&leadership.raft);
+        let vote = leadership.raft.server_metrics().borrow_watched().vote;
+        let is_follower = vote.committed && vote.leader_id.node_id != *leadership.raft.node_id();
+        let stalled_at = leadership.stalled_at(vote.leader_id);
+        let needed = leadership.commit_index().max(stalled_at.unwrap_or(0));
+        let is_lagging = last.is_none_or(|last| last.leader_id != vote.leader_id || last.index < needed);
         let lacks_descriptors = std::io::stderr().as_fd().try_clone_to_owned().is_err();
 
         let timers = &mut *self.timers.lock();
@@ -199,6 +213,13 @@ impl StallMonitor {
         timers.leader_stall =
             leader_link.map_or(Duration::ZERO, |link| link.timer.stall.min(timers.leader_echoes.stall));
 
+        // If this node is slow to store or apply entries, the leader may only be waiting for it.
+        let is_storing = !timers.disk.stall.is_zero() && last.is_some_and(|last| syncs.durable_index < last.index);
+        let is_idle = stalled_at.is_some() && !is_storing && timers.log.stall.is_zero();
+        timers.idle_under_yielding_leader.sample(is_idle.then_some((0, term)));
+        let is_void = is_follower && timers.is_lease_void(has_heartbeats && is_lagging, limits);
+        timers.void_lease = is_void.then(|| timers.void_lease.filter(|(void, _)| *void == vote).unwrap_or((vote, now)));
+
         let is_cut_off = timers.leader_stall >= limits.failed || timers.disk.stall >= limits.sustained;
         leadership.cannot_follow.store(is_cut_off, Ordering::Relaxed);
         timers.log_changes(limits.sustained);
@@ -221,7 +242,6 @@ impl StallMonitor {
             leader_stall: timers.leader_stall,
             reachable_peers: links.map(|(peer, _)| *peer).collect(),
             is_backing_off: timers.is_backing_off,
-            step_down_delay: timers.step_down_delay,
             lacks_disk_space: timers.lacks_disk_space,
             lacks_cpu: timers.lacks_cpu,
             lacks_descriptors: timers.descriptors.stall >= limits.failed,
@@ -247,7 +267,7 @@ impl StallMonitor {
         let lost_peers = timers.links.iter().filter(|(_, link)| link.timer.stall >= limits.sustained);
         ClusterHealth {
             observer,
-            voters: Voters::assess(sets, evidence, Baseline::new(index, limits)),
+            voters: Voters::assess(sets, evidence, index, limits),
             lost_peers: lost_peers.map(|(peer, _)| *peer).collect(),
             reached_limit,
             out_of_memory: out_of_memory.into_iter().flatten().collect(),
@@ -256,6 +276,15 @@ impl StallMonitor {
 }
 
 impl StallTimers {
+    /// Returns whether a follower has no use for its leader (RULES.md, M121). A new leader would restart a catch-up, so
+    /// the lease holds while one advances. On a slow link that works, the largest append takes seconds.
+    fn is_lease_void(&self, is_catching_up: bool, limits: StallLimits) -> bool {
+        let is_unresponsive = self.leader_stall >= limits.failed;
+        let catch_up_timeout = if is_unresponsive { limits.failed } else { limits.sustained };
+        (is_unresponsive || self.idle_under_yielding_leader.stall >= limits.report_age)
+            && !(is_catching_up && self.appends.stall < catch_up_timeout)
+    }
+
     fn log_changes(&mut self, limit: Duration) {
         match self.disk.take_change(limit) {
             Some(true) => tracing::error!(stall = ?self.disk.stall, "the disk does not complete writes: {DISK_REMEDY}"),
@@ -307,6 +336,31 @@ mod tests {
             let mut link = EchoState { pending_count, ..EchoState::default() };
             (0..10).for_each(|_| link.sample(forwarding_stall));
             assert_eq!(link.timer.stall, samples * SAMPLE_INTERVAL, "{pending_count} echoes, {forwarding_stall:?}");
+        }
+    }
+
+    #[test]
+    fn lease_is_void_under_a_yielding_or_unresponsive_leader_unless_a_catch_up_advances() {
+        let timer = |ms| StallTimer { stall: Duration::from_millis(ms), ..StallTimer::default() };
+        let limits = StallLimits::new(Duration::from_millis(400), Duration::ZERO);
+        for (idle, unresponsive, catch_up_stall, is_void) in [
+            (300, 1_400, None, false),
+            (400, 0, None, true),
+            (0, 1_500, None, true),
+            (90_000, 0, Some(4_900), false),
+            (90_000, 0, Some(5_000), true),
+            (0, 0, Some(90_000), false),
+            (0, 9_000, Some(1_400), false),
+            (0, 9_000, Some(1_500), true),
+        ] {
+            let timers = StallTimers {
+                idle_under_yielding_leader: timer(idle),
+                leader_stall: timer(unresponsive).stall,
+                appends: timer(catch_up_stall.unwrap_or(0)),
+                ..StallTimers::default()
+            };
+            let case = (idle, unresponsive, catch_up_stall);
+            assert_eq!(timers.is_lease_void(catch_up_stall.is_some(), limits), is_void, "{case:?}");
         }
     }
 

@@ -8,14 +8,14 @@ use std::time::Duration;
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 
-use crate::leader::assessment::{Assessment, Baseline};
+use crate::leader::assessment::Assessment;
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::types::{RaftId, Role, Vote};
 
-/// How long a stopping leader waits for its successor before it shuts down anyway. Long enough for an election on a
-/// busy machine and a fast network.
-const SHUTDOWN_TRANSFER_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long a resigning leader waits for its successor. Long enough for an election on a busy machine and a fast
+/// network.
+const RESIGNATION_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long proposals are paused while the successor catches up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 /// How long to wait for a new leader. If the successor is not elected, this node or another one is elected within one or
@@ -27,7 +27,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum TransferInitiator {
     /// `cluster transfer-leader`. The new leader then ignores leader priorities.
     Operator,
-    /// The leader is stopping, is being removed, or has a lower priority than another voter.
+    /// The leader is stopping, is sick, is being removed, or has a lower priority than another voter.
     Node,
 }
 
@@ -45,25 +45,30 @@ impl Leadership {
     }
 }
 
-/// Returns once another node is the leader, or after [`SHUTDOWN_TRANSFER_TIMEOUT`]. Does nothing if this node is not
-/// the leader.
+/// Returns once another node is the leader, or after [`RESIGNATION_TIMEOUT`]. Does nothing if this node is not the
+/// leader.
 pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     let Some(successor) = best_successor(leadership) else { return };
     // If the transfer stalls, this node must not be elected again just before it exits.
     leadership.raft.runtime_config().elect(false);
-    let timeout = leadership.network.transport.timing.call_timeout(SHUTDOWN_TRANSFER_TIMEOUT);
+    if resign(leadership, successor).await {
+        tracing::info!(successor = successor.number(), "another node is now the leader; this node can stop");
+    } else {
+        tracing::warn!(successor = successor.number(), "leadership transfer timed out; stopping anyway");
+    }
+}
+
+/// Gives up leadership even if `successor` does not catch up, which leaves the choice to an election. Returns whether a
+/// leader was elected within [`RESIGNATION_TIMEOUT`].
+pub(super) async fn resign(leadership: &Leadership, successor: RaftId) -> bool {
+    let timeout = leadership.network.transport.timing.call_timeout(RESIGNATION_TIMEOUT);
     // A command that is in flight during the transfer is resent, which can leave the outcome of a release unknown.
     let _pause = ProposalPause::new(leadership);
     let transfer = async {
         let _in_time = tokio::time::timeout(timeout / 2, wait_until_caught_up(&leadership.raft, successor)).await;
         run_transfer(leadership, successor, TransferInitiator::Node).await;
     };
-    let transferred = tokio::time::timeout(timeout, transfer).await;
-    let successor = successor.number();
-    match transferred {
-        Ok(()) => tracing::info!(successor, "another node is now the leader; this node can stop"),
-        Err(_) => tracing::warn!(successor, "leadership transfer timed out; stopping anyway"),
-    }
+    tokio::time::timeout(timeout, transfer).await.is_ok()
 }
 
 /// Transfers leadership to `to`, or by default to the best follower, if this node is the leader. Returns the leader
@@ -153,9 +158,9 @@ async fn run_transfer(leadership: &Leadership, successor: RaftId, initiator: Tra
 
 /// Returns the other voter with the highest match index, preferring healthy ones, or `None` if this node is not the
 /// leader.
-fn best_successor(leadership: &Leadership) -> Option<RaftId> {
-    let baseline = Baseline::new(leadership.catch_up_index().unwrap_or(0), leadership.stall_limits());
-    let evidence = leadership.recent_evidence(baseline.limits.failed);
+pub(super) fn best_successor(leadership: &Leadership) -> Option<RaftId> {
+    let (index, limits) = (leadership.catch_up_index().unwrap_or(0), leadership.stall_limits());
+    let evidence = leadership.recent_evidence(limits.failed);
     let metrics = leadership.raft.metrics();
     let metrics = metrics.borrow_watched();
     if metrics.state != ServerState::Leader {
@@ -163,7 +168,7 @@ fn best_successor(leadership: &Leadership) -> Option<RaftId> {
     }
     let voters: BTreeSet<RaftId> = metrics.membership_config.membership().voter_ids().collect();
     let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id && voters.contains(id));
-    let can_lead = |id| evidence.get(id).map(|known| Assessment::new(known.clone(), baseline).can_lead(&voters));
+    let can_lead = |id| evidence.get(id).map(|known| Assessment::new(known.clone(), index, limits).can_lead(&voters));
     let followers = followers.filter(|(_, matched)| matched.is_some());
     followers.max_by_key(|(id, matched)| (can_lead(*id), **matched)).map(|(id, _)| *id)
 }

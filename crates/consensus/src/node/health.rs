@@ -12,10 +12,17 @@ use crate::types::term::Term;
 use crate::types::{RaftId, Role};
 
 impl Node {
-    /// Keeps this node from stepping down as the leader, so that a simulation can compare those rules with plain Raft.
+    /// Switches off this node's own rules for failover, so that a simulation can compare them with plain Raft.
     #[doc(hidden)]
-    pub fn disable_step_downs(&self) {
-        self.instance().failover.are_step_downs_disabled.store(true, Ordering::Relaxed);
+    pub fn use_plain_raft(&self) {
+        self.instance().failover.is_plain_raft.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether this node has stepped down recently (RULES.md, M122), so that a simulation can count such runs.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_backing_off(&self) -> bool {
+        self.instance().stalls.progress().is_backing_off
     }
 
     /// Returns whether this node has applied an entry of the current term, so that a simulation can tell when an

@@ -9,7 +9,7 @@ use leasehold_proto::peer::peer_server::Peer;
 use leasehold_proto::peer::{self as pb, InstallSnapshotResponse, SnapshotChunk};
 use leasehold_state_machine::storage::{SnapshotError, SnapshotReceiver};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{AppendError, TransferLeaderRequest, VoteResponse};
+use openraft::raft::{TransferLeaderRequest, VoteResponse};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
@@ -165,7 +165,6 @@ impl PeerService {
             return Err(Status::invalid_argument("a snapshot must begin with its header"));
         };
         let vote = convert::vote_from_pb(header.vote).map_err(malformed_status)?;
-        self.stalls.record_catch_up_step();
         let dir = self.snapshots.dir.clone();
         let cluster = self.identity.get().cluster;
         let mut receiver = run_blocking(move || SnapshotReceiver::create(&dir, cluster)).await?;
@@ -310,17 +309,16 @@ impl Peer for PeerService {
         let are_heartbeats = request.metadata().contains_key(HEARTBEATS_HEADER);
         let requests = request.into_inner().scan((), move |(), message| {
             if let Ok(message) = &message
-                && !message.alone
+                && (!message.alone || message.stalled_at > 0)
             {
                 leadership.record_leader_contact();
                 network.memory_status.set_out_of_memory_voter(message.voter_without_memory);
-            } else if message.is_ok() {
-                failover.notify_leader_alone();
             }
             // The first bad message ends the stream.
             std::future::ready(match message {
                 Ok(message) if integrity.check_append(&message).is_err() => None,
-                Ok(message) => convert::append_from_pb(message)
+                Ok(message @ pb::AppendRequest { alone, stalled_at, .. }) => convert::append_from_pb(message)
+                    .inspect(|append| leadership.record_append(append, alone.then_some(stalled_at)))
                     .inspect_err(|error| tracing::error!(%error, "rejected an append"))
                     .ok(),
                 Err(status) => {
@@ -330,9 +328,8 @@ impl Peer for PeerService {
                 }
             })
         });
-        let (leadership, log, mut bound) = (Arc::clone(&self.leadership), self.log.clone(), CommitBound::default());
+        let (log, mut bound) = (self.log.clone(), CommitBound::default());
         let requests = requests.map(move |mut message| {
-            leadership.record_commit(message.vote.leader_id, message.leader_commit);
             bound.clamp_commit(&mut message, log.vote_and_last_id());
             message
         });
@@ -345,9 +342,6 @@ impl Peer for PeerService {
         let observer = Arc::clone(&self.published.observer);
         let responses = responses.take_until(self.stop.clone().cancelled_owned()).map(move |result| {
             let result = result.map_err(fatal_status)?;
-            if !are_heartbeats && matches!(result, Err(AppendError::Conflict { .. })) {
-                stalls.record_catch_up_step();
-            }
             failpoint!("peer_append::answer::before", pass);
             let without_memory = response_network.memory_status.is_full();
             let without_subscribers = !observer.has_subscribers();
@@ -374,16 +368,12 @@ impl Peer for PeerService {
         let vote = convert::vote_request_from_pb(message, own_vote).map_err(malformed_status)?;
         self.integrity.check_vote(&vote)?;
         let response = async {
-            self.failover.revoke_void_lease().await;
+            let rejects_pre_vote = self.failover.prepare_vote(vote.vote.leader_id.node_id).await;
             if !pre_vote {
                 return self.raft.vote(vote).await.map_err(fatal_status);
             }
-            let (_, last_log_id) = self.log.vote_and_last_id();
-            if vote.last_log_id < last_log_id {
-                self.failover.notify_candidate_lags();
-            }
-            if self.failover.rejects_pre_vote(vote.vote.leader_id.node_id) {
-                return Ok(VoteResponse::new(own_vote, last_log_id, false));
+            if rejects_pre_vote {
+                return Ok(VoteResponse::new(own_vote, self.log.vote_and_last_id().1, false));
             }
             self.raft.pre_vote(vote).await.map_err(fatal_status)
         };

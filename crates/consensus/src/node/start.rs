@@ -170,7 +170,7 @@ impl RaftInstance {
         let integrity = Integrity::new(raft.clone(), Arc::clone(published), context.log.clone(), Arc::clone(transport));
         let stalls = StallMonitor::new(Arc::clone(&leadership), context.log.clone());
         let instance = Arc::new(Self {
-            failover: FailoverDriver::new(Arc::clone(&stalls)),
+            failover: FailoverDriver::new(Arc::clone(&stalls), &context.options),
             stalls,
             integrity: Arc::new(integrity),
             forwarder: Forwarder::new(Arc::clone(transport)),

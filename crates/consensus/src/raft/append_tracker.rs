@@ -1,7 +1,6 @@
 //! Tracks the requests and responses of one append stream, so that a stream that stalls or ends early is reported as an
 //! error.
 
-use std::future::ready;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -60,7 +59,7 @@ impl AppendTracker {
     }
 
     /// Converts openraft's requests to their wire format, and counts them as they are sent. Each request also carries
-    /// the quorum and memory status from `network`.
+    /// the leader's status from `network`.
     pub(crate) fn requests(&self, network: Arc<Network>) -> impl Stream<Item = pb::AppendRequest> + Send + use<> {
         let input = Arc::downgrade(&self.input);
         let input = stream::poll_fn(move |cx| {
@@ -71,19 +70,20 @@ impl AppendTracker {
             failpoint!("peer_append::send::before", pass);
             sent.pending_requests.fetch_add(1, Ordering::AcqRel);
             sent.leader.get_or_init(|| request.vote.leader_id);
-            if network.are_appends_suspended(request.vote) {
-                return None;
+            let has_lost_quorum = network.has_lost_quorum.load(Ordering::Relaxed);
+            let stalled_at = if has_lost_quorum { 0 } else { network.stalled_at.load(Ordering::Relaxed) };
+            pb::AppendRequest {
+                alone: has_lost_quorum || stalled_at > 0,
+                stalled_at,
+                voter_without_memory: network.memory_status.out_of_memory_voter(),
+                ..convert::append_to_pb(request)
             }
-            let (alone, voter_without_memory) =
-                (network.has_lost_quorum.load(Ordering::Relaxed), network.memory_status.out_of_memory_voter());
-            Some(pb::AppendRequest { alone, voter_without_memory, ..convert::append_to_pb(request) })
         });
-        let end = stream::once(async move {
+        let end = stream::poll_fn(move |_| {
             end.all_sent.store(true, Ordering::Release);
-            None
+            Poll::Ready(None)
         });
-        // A suspended request ends the stream and stays pending, so openraft gets an error and sends it again later.
-        requests.chain(end).scan((), |(), request| ready(request)).take_until(self.cancel.clone().cancelled_owned())
+        requests.chain(end).take_until(self.cancel.clone().cancelled_owned())
     }
 
     /// Returns the leader id under which this node sends the requests, or `None` before the first request.

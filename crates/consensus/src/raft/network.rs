@@ -76,13 +76,13 @@ pub(crate) struct Network {
     pub(crate) acks: PeerAcks,
     /// Whether this node is the leader but has lost contact with a quorum. Sent with each append.
     pub(crate) has_lost_quorum: AtomicBool,
+    /// The last log index while this node yields as the leader (RULES.md, M121), or 0. Sent with each append.
+    pub(crate) stalled_at: AtomicU64,
     /// Whether an operator requested the current leadership transfer. Sent with the transfer request.
     pub(crate) is_manual_transfer: AtomicBool,
     /// While set, this node sends no pre-votes, and so cannot start an election. It still votes.
     pub(crate) is_campaign_delayed: AtomicBool,
     pub(crate) vote_pacing: VotePacing,
-    /// The term in which this node is stepping down, or 0.
-    suspended_term: AtomicU64,
     commit_notices: CommitNotices,
 }
 
@@ -100,36 +100,17 @@ impl Network {
             memory_status,
             acks,
             has_lost_quorum,
+            stalled_at: AtomicU64::new(0),
             is_manual_transfer,
             is_campaign_delayed: AtomicBool::new(false),
             vote_pacing: VotePacing::default(),
-            suspended_term: AtomicU64::new(0),
             commit_notices,
         })
-    }
-
-    /// Sends no entries or heartbeats under `vote` until the guard is dropped, because they renew the leader lease.
-    pub(crate) fn suspend_appends(&self, vote: Vote) -> AppendSuspension<'_> {
-        self.suspended_term.store(vote.leader_id.term.0, Ordering::Relaxed);
-        AppendSuspension(&self.suspended_term)
-    }
-
-    pub(super) fn are_appends_suspended(&self, vote: Vote) -> bool {
-        let term = self.suspended_term.load(Ordering::Relaxed);
-        term != 0 && term == vote.leader_id.term.0
     }
 
     pub(crate) fn new_link(self: &Arc<Self>, target: RaftId, member: &Member, purpose: ConnectionPurpose) -> PeerLink {
         let (network, member) = (Arc::clone(self), member.clone());
         PeerLink { network, target, member, purpose, heartbeats: None }
-    }
-}
-
-pub(crate) struct AppendSuspension<'a>(&'a AtomicU64);
-
-impl Drop for AppendSuspension<'_> {
-    fn drop(&mut self) {
-        self.0.store(0, Ordering::Relaxed);
     }
 }
 
@@ -341,7 +322,7 @@ impl NetVote<TypeConfig> for PeerLink {
 
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
         if self.network.is_campaign_delayed.load(Ordering::Relaxed) {
-            return Err(network_error("this node has just stepped down, or is still in contact with its leader"));
+            return Err(network_error("this node has a hung disk, or is in contact with its leader"));
         }
         if self.network.vote_pacing.is_election_running() {
             return Err(network_error("the previous election is still waiting for the disks"));

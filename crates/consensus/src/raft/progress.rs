@@ -18,7 +18,8 @@ pub(crate) struct Progress {
     pub(crate) durable_index: u64,
     /// The last log index that is on disk.
     pub(crate) stored_index: u64,
-    /// How long ago the current leader last got entries or a part of a snapshot through to this node.
+    /// How long ago the current leader last got entries or a part of a snapshot through to this node. Only a leader
+    /// of version 0.4.0 reads it.
     pub(crate) append_age: Option<Duration>,
     /// Nodes below this index are lagging, in the reporting node's view.
     pub(crate) catch_up_index: u64,
@@ -32,11 +33,8 @@ pub(crate) struct Progress {
     pub(crate) leader_stall: Duration,
     /// The peers that respond to large messages on a connection that this node opened.
     pub(crate) reachable_peers: BTreeSet<RaftId>,
-    /// Whether the node has recently stepped down, and therefore avoids becoming the leader.
+    /// Whether the node has recently stepped down, so that leadership should not be transferred to it.
     pub(crate) is_backing_off: bool,
-    /// If the node has just stepped down, how long a stall must last before the next leader does so too. A leader
-    /// under which the cluster has fully recovered may ignore this (RULES.md, M122).
-    pub(crate) step_down_delay: Duration,
     /// Whether the process keeps pausing for so long that it could not hold a quorum together.
     pub(crate) lacks_cpu: bool,
     /// Whether it is out of file descriptors. Open connections still work, but a new leader needs new ones.
@@ -85,7 +83,6 @@ impl From<pb::Progress> for Progress {
             leader_stall: duration(message.leader_stall_ms),
             reachable_peers: message.reachable_peers.into_iter().map(RaftId).collect(),
             is_backing_off: message.is_backing_off,
-            step_down_delay: duration(message.step_down_delay_ms),
             lacks_cpu: message.lacks_cpu,
             lacks_disk_space: message.lacks_disk_space,
             lacks_descriptors: message.lacks_descriptors,
@@ -108,7 +105,7 @@ impl From<Progress> for pb::Progress {
             leader_stall_ms: ms(progress.leader_stall),
             reachable_peers: progress.reachable_peers.into_iter().map(|id| id.0).collect(),
             is_backing_off: progress.is_backing_off,
-            step_down_delay_ms: ms(progress.step_down_delay),
+            step_down_delay_ms: 0,
             lacks_cpu: progress.lacks_cpu,
             lacks_disk_space: progress.lacks_disk_space,
             lacks_descriptors: progress.lacks_descriptors,
@@ -124,7 +121,7 @@ pub(crate) struct StallLimits {
     pub(crate) report_age: Duration,
     /// 0.8 s: the timeout of an echo.
     pub(crate) echo: Duration,
-    /// 1.5 s: a disk or link counts as failed, and a leader that does not serve steps down. This outlasts three
+    /// 1.5 s: a disk or link counts as failed, and a leader that does not serve is replaced. This outlasts three
     /// retransmissions by TCP.
     pub(crate) failed: Duration,
     /// 1.5 s: a disk is slow. Unlike the other limits, this does not grow with the round trip.

@@ -72,6 +72,7 @@ pub(crate) fn append_to_pb(request: AppendEntriesRequest<TypeConfig>) -> pb::App
         entries: request.entries.into_iter().map(entry_to_pb).collect(),
         leader_commit: request.leader_commit.map(log_id_to_pb),
         alone: false,
+        stalled_at: 0,
         voter_without_memory: 0,
     }
 }

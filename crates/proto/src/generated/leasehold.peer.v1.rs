@@ -188,6 +188,8 @@ pub struct AppendRequest {
     pub alone: bool,
     #[prost(uint64, tag = "6")]
     pub voter_without_memory: u64,
+    #[prost(uint64, tag = "7")]
+    pub stalled_at: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppendResponse {

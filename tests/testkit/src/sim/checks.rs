@@ -107,8 +107,13 @@ impl SimRun<'_> {
         let round_trip_ms = self.env.topology.round_trip_max_ms();
         let mut next_begin = None;
         for (injected, fault) in self.injected_faults.iter().zip(&mut history.faults).rev() {
-            fault.end = fault.end.map(|end| injected.outage_end(fault.begin, end, next_begin, round_trip_ms));
-            next_begin = Some(fault.begin);
+            let following = next_begin.replace(fault.begin);
+            let Some(end) = fault.end else { continue };
+            let outage_end = injected.outage_end(fault.begin, end, following, round_trip_ms);
+            if outage_end > end.plus_ms(injected.fault.detection_delay_ms()) {
+                self.env.monitor.record_cases(&format!("delayed elections/after {}", injected.fault), 1);
+            }
+            fault.end = Some(outage_end);
         }
         for mut kill in self.membership.iter().flat_map(|driver| driver.leader_kills.clone()) {
             let injected = InjectedFault { fault: SimFault::Kill, role: TargetRole::Leader };

@@ -62,6 +62,10 @@ impl Operator {
                         monitor
                             .record_violation(format!("node {node} is a member, and the cluster says that it is none"));
                     }
+                    monitor.record_cases(
+                        "membership changes/removals without a response",
+                        (is_unknown && in_doubt).into(),
+                    );
                     in_doubt |= matches!(removed, Err(Error::FateUnknown { .. } | Error::Unavailable { .. }));
                     removed.is_ok() || is_unknown
                 }

@@ -40,12 +40,12 @@ pub struct SimOptions {
     pub voters: Option<u64>,
     /// What followers lack when the persistent faults begin. If `None`, the seed determines it.
     pub backlog: Option<Backlog>,
-    /// How many rounds of faults a healthy majority must serve through.
-    pub rounds: u64,
+    /// How many rounds of faults a healthy majority must serve through. If `None`, the seed determines it.
+    pub rounds: Option<u64>,
     /// What an operator asks at the end of the run. If `None`, the seed determines it.
     pub question: Option<Question>,
     /// Makes the nodes plain Raft nodes from when the persistent faults begin. The run is identical up to that point.
-    pub disables_step_downs: bool,
+    pub is_plain_raft: bool,
 }
 
 impl SimOptions {
@@ -91,9 +91,9 @@ impl SimOptions {
             websocket: false,
             voters: None,
             backlog: None,
-            rounds: 0,
+            rounds: None,
             question: None,
-            disables_step_downs: false,
+            is_plain_raft: false,
         }
     }
 }

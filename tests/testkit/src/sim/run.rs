@@ -193,7 +193,7 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     run.run_rollback_scenario(options.seed)?;
     run.run_persistent_fault_scenario(service_plan)?;
     for plan in [Plan::for_majority, Plan::for_question] {
-        if run.env.monitor.violations().is_empty() && !options.disables_step_downs {
+        if run.env.monitor.violations().is_empty() && !options.is_plain_raft {
             run.run_persistent_fault_scenario(plan(options, run.env.nodes.len()))?;
         }
     }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 const DELAY_MIN: Duration = Duration::from_secs(5);
-pub(super) const DELAY_MAX: Duration = Duration::from_secs(10 * 60);
+const DELAY_MAX: Duration = Duration::from_secs(10 * 60);
 /// After this long without a use, the delay resets to [`DELAY_MIN`].
 pub(super) const DELAY_RESET_AFTER: Duration = Duration::from_secs(30 * 60);
 

@@ -1,55 +1,60 @@
 //! The I/O for [`Failover`]: collects its input and performs its actions, one at a time.
 
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::FutureExt as _;
-use futures_util::future::{Fuse, FusedFuture as _, join_all};
+use futures_util::future::{Fuse, FusedFuture as _};
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::network::{NetTransferLeader as _, RPCOption};
-use openraft::raft::TransferLeaderRequest;
+use openraft::network::{NetVote as _, RPCOption};
+use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::{Failover, FailoverAction, FailoverEvent, FailoverView, is_lease_void};
+use super::{Failover, FailoverAction, FailoverEvent, FailoverView, is_quorum};
 use crate::leader::forward::Forwarder;
-use crate::leader::health::DISK_REMEDY;
+use crate::leader::health::{DISK_REMEDY, LINK_REMEDY};
 use crate::leader::leadership::Leadership;
 use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
-use crate::leader::transfer::{ProposalPause, TransferInitiator, transfer_leadership};
+use crate::leader::transfer::{TransferInitiator, best_successor, resign, transfer_leadership};
 use crate::options::NodeOptions;
 use crate::raft::compat::lease_renewal::RevokedLease;
 use crate::raft::membership;
 use crate::transport::ConnectionPurpose;
-use crate::types::{RaftId, Role, StopReason, TypeConfig, Vote};
+use crate::types::term::Term;
+use crate::types::{LogId, RaftId, Role, StopReason, Vote};
 
 pub(crate) struct FailoverDriver {
     leadership: Arc<Leadership>,
     stalls: Arc<StallMonitor>,
     stream_broken: Notify,
-    leader_alone: Notify,
-    candidate_lags: Notify,
     /// The vote of the last leader that exited or stepped down.
     leader_gone: watch::Sender<Option<Vote>>,
     revoked_lease: RevokedLease,
-    pub(crate) are_step_downs_disabled: AtomicBool,
+    heartbeat: Duration,
+    priority: u32,
+    /// Leaves all elections to openraft's timeouts.
+    pub(crate) is_plain_raft: AtomicBool,
 }
 
 impl FailoverDriver {
-    pub(crate) fn new(stalls: Arc<StallMonitor>) -> Arc<Self> {
-        let (stream_broken, leader_alone, leader_gone, revoked_lease, are_step_downs_disabled) = Default::default();
-        let leadership = Arc::clone(&stalls.leadership);
+    pub(crate) fn new(stalls: Arc<StallMonitor>, options: &NodeOptions) -> Arc<Self> {
+        let (stream_broken, leader_gone, revoked_lease, is_plain_raft) = Default::default();
+        let (leadership, heartbeat, priority) =
+            (Arc::clone(&stalls.leadership), options.tuning.heartbeat, options.leader_priority);
         Arc::new(Self {
             leadership,
             stalls,
             stream_broken,
-            leader_alone,
-            candidate_lags: Notify::new(),
             leader_gone,
             revoked_lease,
-            are_step_downs_disabled,
+            heartbeat,
+            priority,
+            is_plain_raft,
         })
     }
 
@@ -57,35 +62,16 @@ impl FailoverDriver {
         self.stream_broken.notify_one();
     }
 
-    pub(crate) fn notify_leader_alone(&self) {
-        self.leader_alone.notify_waiters();
-    }
-
-    pub(crate) fn notify_candidate_lags(&self) {
-        self.candidate_lags.notify_waiters();
-    }
-
-    /// Must be called before a vote request is handled. A leader that does not respond to this node has no claim to its
-    /// lease either. It cannot know that it should step down if the candidate's reports do not reach it.
-    pub(crate) async fn revoke_void_lease(&self) {
-        let (vote, leadership) = (self.vote(), &self.leadership);
-        let is_follower = vote.committed && vote.leader_id.node_id != *leadership.raft.node_id();
-        let limits = leadership.stall_limits();
-        let is_unresponsive = self.stalls.progress().leader_stall >= limits.failed;
-        if is_follower && (is_unresponsive || is_lease_void(leadership.leader_contact_age(), limits)) {
+    /// Must be called before openraft handles a vote request. Returns whether to reject it if it is a pre-vote.
+    pub(crate) async fn prepare_vote(&self, candidate: RaftId) -> bool {
+        if self.is_plain_raft.load(Ordering::Relaxed) {
+            return false;
+        }
+        let vote = self.vote();
+        if self.stalls.void_time(vote).is_some() {
             self.revoke_lease(vote).await;
         }
-    }
-
-    /// Returns whether to reject a pre-vote that openraft might grant.
-    ///
-    /// A node that receives no heartbeats campaigns all the time, so two of them would win every election in turn. A
-    /// candidate that this node cannot reach therefore waits until the others have had time to win.
-    pub(crate) fn rejects_pre_vote(&self, candidate: RaftId) -> bool {
-        let (contact_age, limits) = (self.leadership.leader_contact_age(), self.leadership.stall_limits());
-        let is_reachable = self.stalls.progress().reachable_peers.contains(&candidate);
-        self.has_renewed_lease(Duration::ZERO)
-            || !is_reachable && contact_age.is_some_and(|age| age < 2 * limits.failed)
+        self.has_renewed_lease(Duration::ZERO) || !self.view().supports(candidate)
     }
 
     /// Returns whether this node revoked the leader lease, but the leader has renewed it since, and it would have been
@@ -115,39 +101,46 @@ impl FailoverDriver {
         let (mut running, mut is_probe) = (Box::pin(Fuse::terminated()), false);
         loop {
             let is_idle = running.is_terminated();
-            // The probes of a silent leader follow each other without a pause, so a campaign must interrupt them.
-            let may_campaign = is_idle || is_probe;
             let event = tokio::select! {
                 biased;
                 () = &mut running => continue,
                 Ok(()) = leader_gone.changed() => FailoverEvent::LeaderGone,
                 () = self.stream_broken.notified(), if is_idle => FailoverEvent::StreamBroken,
-                () = self.leader_alone.notified(), if may_campaign => FailoverEvent::LeaderAlone,
-                () = self.candidate_lags.notified(), if may_campaign => FailoverEvent::CandidateLags,
                 _ = ticks.tick() => {
                     self.stalls.sample(forwarder.acknowledged_index());
                     FailoverEvent::Tick
                 }
             };
-            let (vote, view) = (self.vote(), self.view(options));
+            let (vote, view) = (self.vote(), self.view());
             if event == FailoverEvent::Tick && failover.should_exit(&view) {
                 let seconds = view.own.disk_stall.as_secs();
                 return StopReason::Fatal(format!("the disk has completed no write for {seconds} s: {DISK_REMEDY}"));
             }
             let network = &self.leadership.network;
             network.vote_pacing.update(view.write_times(), view.voter_sets.first().map_or(0, BTreeSet::len));
-            let is_due = match event {
-                FailoverEvent::LeaderGone => *leader_gone.borrow() == Some(vote),
-                FailoverEvent::LeaderAlone | FailoverEvent::CandidateLags => may_campaign,
-                FailoverEvent::Tick | FailoverEvent::StreamBroken => is_idle,
+            if self.is_plain_raft.load(Ordering::Relaxed) {
+                network.stalled_at.store(0, Ordering::Relaxed);
+                network.is_campaign_delayed.store(false, Ordering::Relaxed);
+                continue;
+            }
+            let stalled_at = view.is_yielding().then(|| self.last_log_id()).flatten();
+            network.stalled_at.store(stalled_at.map_or(0, |last| last.index), Ordering::Relaxed);
+            if failover.record_step_down(&view) {
+                tracing::warn!("stepping down as the leader: it could not serve: run `leasehold cluster health`");
+            }
+            let due_event = match event {
+                FailoverEvent::LeaderGone => (*leader_gone.borrow() == Some(vote)).then_some(event),
+                // The probes of a silent leader follow each other without a pause, so a challenge must interrupt them.
+                _ if view.void_time.is_some() && (is_idle || is_probe) => Some(FailoverEvent::LeaseVoid),
+                _ => is_idle.then_some(event),
             };
-            if is_due && let Some(action) = failover.decide(event, &view) {
+            if let Some(action) = due_event.and_then(|event| failover.decide(event, &view)) {
                 is_probe = matches!(action, FailoverAction::ProbeLeader { .. });
                 running.set(self.perform(action, vote).fuse());
             }
-            self.stalls.record_backoff(failover.is_backing_off(&view), failover.step_down_delay(&view));
-            let is_delayed = !failover.may_campaign(&view) || self.has_renewed_lease(options.tuning.election_min);
-            network.is_campaign_delayed.store(is_delayed, Ordering::Relaxed);
+            self.stalls.record_backoff(failover.step_downs.is_active(view.now));
+            let has_lease = view.void_time.is_none() && self.has_renewed_lease(options.tuning.election_min);
+            network.is_campaign_delayed.store(has_lease || view.has_hung_disk(), Ordering::Relaxed);
         }
     }
 
@@ -155,13 +148,16 @@ impl FailoverDriver {
         self.leadership.raft.server_metrics().borrow_watched().vote
     }
 
-    fn view(&self, options: &NodeOptions) -> FailoverView<'_> {
+    fn last_log_id(&self) -> Option<LogId> {
+        self.leadership.raft.data_metrics().borrow_watched().last_log
+    }
+
+    fn view(&self) -> FailoverView<'_> {
         let leadership = &self.leadership;
         let (transport, limits) = (&leadership.network.transport, leadership.stall_limits());
         let is_leader = leadership.role() == Role::Leader;
         // Other nodes get reports only from echoes, which are less frequent than heartbeats.
         let report_age = if is_leader { limits.report_age } else { limits.failed };
-        let last_log_index = leadership.raft.data_metrics().borrow_watched().last_log.map_or(0, |last| last.index);
         FailoverView {
             now: leadership.published.clock.monotonic(),
             id: *leadership.raft.node_id(),
@@ -171,13 +167,12 @@ impl FailoverDriver {
             own: self.stalls.progress(),
             peers: leadership.recent_evidence(report_age),
             catch_up_index: leadership.catch_up_index().unwrap_or(0),
-            last_log_index,
             leader_contact_age: leadership.leader_contact_age(),
+            void_time: self.stalls.void_time(self.vote()),
             apply_lag: leadership.apply_lag(),
-            may_step_down: !self.are_step_downs_disabled.load(Ordering::Relaxed),
-            priority: (!leadership.suspends_priorities()).then_some(options.leader_priority),
+            priority: (!leadership.suspends_priorities()).then_some(self.priority),
             links: &transport.links,
-            heartbeat: transport.timing.scale_timeout(options.tuning.heartbeat),
+            heartbeat: transport.timing.scale_timeout(self.heartbeat),
             round_trip: transport.timing.round_trip(),
             limits,
         }
@@ -187,9 +182,13 @@ impl FailoverDriver {
         match action {
             FailoverAction::ProbeLeader { probes_max } => self.probe_leader(vote, probes_max).await,
             FailoverAction::Campaign(times) => self.campaign(vote, times).await,
-            FailoverAction::StepDown(symptom) => {
-                tracing::warn!("stepping down as the leader: {symptom}");
-                self.step_down(vote).await;
+            FailoverAction::Challenge(delay) => self.challenge(vote, delay).await,
+            FailoverAction::Resign => {
+                let Some(successor) = best_successor(&self.leadership) else { return };
+                tracing::warn!(
+                    "stepping down as the leader: its disk or its links fail: run `leasehold cluster health`"
+                );
+                resign(&self.leadership, successor).await;
             }
             FailoverAction::TransferTo(to) => {
                 tracing::info!(to = to.number(), "transferring leadership to a node with a higher leader-priority");
@@ -219,44 +218,54 @@ impl FailoverDriver {
             tokio::time::sleep(time - std::mem::replace(&mut waited, time)).await;
             // An append that was still in flight may have renewed the lease.
             self.revoke_lease(vote).await;
-            if self.vote() != vote || self.leadership.raft.trigger().elect(true).await.is_err() {
+            if !self.trigger_election(vote, true).await {
                 return;
             }
         }
     }
 
-    async fn revoke_lease(&self, vote: Vote) {
-        self.revoked_lease.record(vote, self.leadership.published.clock.monotonic());
-        // This fails only if openraft has stopped.
-        let _revoked = self.leadership.raft.handle_transfer_leader(lease_revocation(vote)).await;
-    }
-
-    /// Sends no appends for a while, and resumes if no other node has been elected by then. openraft's own transfer
-    /// cannot be undone, and needs a successor that has the whole log.
-    async fn step_down(&self, vote: Vote) {
+    /// Holds a pre-vote, and starts an election if a quorum grants it. In openraft's own, every append cancels the
+    /// round.
+    async fn challenge(&self, vote: Vote, delay: Duration) {
+        tokio::time::sleep(delay).await;
         let (raft, network) = (&self.leadership.raft, &self.leadership.network);
-        let (_pause, _silence) = (ProposalPause::new(&self.leadership), network.suspend_appends(vote));
-        // A follower that is backing off waits for half of this before it campaigns.
-        let timeout = 2 * self.leadership.stall_limits().failed;
-        let notices = join_all(membership::peers(raft).into_iter().map(|(id, member)| async move {
-            let mut link = network.new_link(id, &member, ConnectionPurpose::Control);
-            // A follower that misses this campaigns after its election timeout.
-            let _sent = link.transfer_leader(lease_revocation(vote), RPCOption::new(timeout)).await;
-        }));
-        let replaced = async {
-            let mut changes = raft.server_metrics();
-            while self.vote() == vote && changes.changed().await.is_ok() {}
+        // No voter stores the term of a pre-vote. A lower one would be rejected by a voter that once campaigned in
+        // vain.
+        let request = &VoteRequest::new(Vote::new(Term(u64::MAX), *raft.node_id()), self.last_log_id());
+        let poll = |(id, member)| async move {
+            let mut link = network.new_link(id, &member, ConnectionPurpose::Append);
+            let response = link.pre_vote(request.clone(), RPCOption::new(self.heartbeat)).await;
+            response.is_ok_and(|response| response.vote_granted).then_some(id)
         };
-        tokio::select! {
-            biased;
-            () = replaced => {}
-            _ = async { tokio::join!(notices, tokio::time::sleep(timeout)) } => {}
+        let responses: FuturesUnordered<_> = membership::peers(raft).into_iter().map(poll).collect();
+        // The timeout of a vote grows with slow disks, and one silent peer must not delay the next round that long.
+        let mut responses = pin!(responses.take_until(tokio::time::sleep(self.leadership.stall_limits().echo)));
+        let mut supporters = BTreeSet::from([*raft.node_id()]);
+        while !is_quorum(&membership::voter_sets(raft), &supporters) {
+            let Some(supporter) = responses.next().await else { return };
+            supporters.extend(supporter);
+        }
+        if self.stalls.void_time(vote).is_some() && self.trigger_election(vote, false).await {
+            let leader = vote.leader_id.node_id.number();
+            tracing::warn!(leader, "replacing a leader that commits nothing or does not respond: {LINK_REMEDY}");
         }
     }
-}
 
-/// A transfer from a leader to itself makes openraft revoke that leader's lease. It names no other node as the
-/// successor, so none can skip the pre-vote.
-fn lease_revocation(vote: Vote) -> TransferLeaderRequest<TypeConfig> {
-    TransferLeaderRequest::new(vote, vote.leader_id.node_id, None)
+    /// Returns false if this node's vote has changed, or it must not campaign (RULES.md, M102).
+    async fn trigger_election(&self, vote: Vote, with_pre_vote: bool) -> bool {
+        let raft = &self.leadership.raft;
+        // openraft reports a vote only once it is on disk.
+        self.stalls.log.vote_and_last_id().0 == Some(vote.leader_id)
+            && raft.runtime_config().is_elect_enabled()
+            && raft.trigger().elect(with_pre_vote).await.is_ok()
+    }
+
+    /// A transfer from a leader to itself makes openraft revoke that leader's lease. It names no other node as the
+    /// successor, so none can skip the pre-vote.
+    async fn revoke_lease(&self, vote: Vote) {
+        self.revoked_lease.record(vote, self.leadership.published.clock.monotonic());
+        let revocation = TransferLeaderRequest::new(vote, vote.leader_id.node_id, None);
+        // This fails only if openraft has stopped.
+        let _revoked = self.leadership.raft.handle_transfer_leader(revocation).await;
+    }
 }

@@ -4,15 +4,14 @@
 //!
 //! - **The leader's process has exited.** A follower probes the leader's port when its stream breaks, and after missed
 //!   heartbeats, because a new leader may exit before it opens a stream. A refused connection proves the exit.
-//! - **The leader cannot serve, although its heartbeats arrive.** The responses to those heartbeats carry the
-//!   followers' progress, so the leader itself decides to step down. No single follower can depose it. If the leader
-//!   misses those responses, a follower that cannot reach it campaigns in place of a candidate with a shorter log.
-//! - **Another voter has a higher `leader-priority`.** Priorities do not affect elections, so they do not slow down a
-//!   failover. The elected leader transfers leadership afterward.
+//! - **The leader's lease is void, although its heartbeats arrive.** The leader reports that it commits nothing, or it
+//!   does not respond to the follower ([`crate::leader::stalls`]). It keeps working, and the followers' pre-vote shows
+//!   whether a majority can do without it. No node needs evidence about another for this.
+//! - **The leader serves, but another voter should lead,** because that one has a higher `leader-priority` or the
+//!   leader is sick. The leader transfers leadership. Priorities therefore never slow down an election.
 //!
-//! In the first two cases, the followers revoke the leader lease and start a pre-vote. This is safe even if they are
-//! wrong. The lease only prevents needless elections: reads and responses are confirmed by a quorum, and each leader
-//! starts its own clock. A follower that is still in contact with the leader rejects the pre-vote.
+//! In the first two cases, a wrong decision is safe. The lease only prevents needless elections: reads and responses
+//! are confirmed by a quorum, and each leader starts its own clock.
 
 mod backoff;
 pub(crate) mod driver;
@@ -20,12 +19,10 @@ pub(crate) mod driver;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::time::Duration;
 
-use self::backoff::{DELAY_MAX, LeadershipBackoff};
-use crate::leader::assessment::{Assessment, Baseline, Voters};
-use crate::leader::health::{DISK_REMEDY, LINK_REMEDY};
+use self::backoff::LeadershipBackoff;
+use crate::leader::assessment::Voters;
 use crate::leader::stalls::SAMPLE_INTERVAL;
 use crate::raft::progress::{Evidence, Progress, StallLimits};
 use crate::transport::links::Links;
@@ -46,59 +43,35 @@ const CAMPAIGN_OFFSETS: [Duration; 2] = [Duration::from_millis(3), Duration::fro
 /// turn. Probes take a few ms on any busy machine, and counting that time delayed failover by 4 ms in a single-machine
 /// cluster.
 const ROUND_TRIP_ALLOWANCE: Duration = Duration::from_millis(10);
-/// The maximum number of unapplied entries with which a follower campaigns early. Above it, the follower leaves the
-/// election to the others or to the election timeout, because a new leader accepts no commands until it has caught up.
+/// The maximum number of unapplied entries with which a follower campaigns early. Above it, the follower first leaves
+/// the election to the others, because a new leader accepts no commands until it has caught up.
 const APPLY_LAG_MAX: u64 = 1_000;
 /// After this many turns per follower, the normal election timeout takes over.
 const CAMPAIGN_ROUNDS_MAX: u32 = 6;
-/// A follower can do better than the leader only if its own delay is this many times shorter than the leader's stall.
-/// With equally slow disks, a commit takes up to two syncs.
-const SPEEDUP_MIN: u32 = 4;
-/// A recovered leader ignores a step-down delay of up to this many stall limits: two doublings, and a margin for a
-/// changing round trip. Ignoring longer ones would allow endless step-downs if load stalls every leader in turn.
-const WAIVED_DELAY_MAX: u32 = 6;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FailoverEvent {
     Tick,
     /// An append stream from the leader has failed.
     StreamBroken,
-    /// The leader has exited or stepped down.
+    /// The leader has exited, or runs an older build and has stepped down.
     LeaderGone,
-    /// A leader without a quorum has sent an append. That renews its lease, but does not count as contact.
-    LeaderAlone,
-    /// A node whose log is shorter than this node's has sent a pre-vote request.
-    CandidateLags,
+    /// A tick at which the leader's lease is void.
+    LeaseVoid,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum FailoverAction {
     /// Check whether the leader's host refuses connections.
-    ProbeLeader {
-        probes_max: u32,
-    },
+    ProbeLeader { probes_max: u32 },
     /// Revoke the leader lease, and start a pre-vote at each of these times from now.
     Campaign(Vec<Duration>),
-    StepDown(Symptom),
+    /// Hold one pre-vote after this time, while the leader keeps appending.
+    Challenge(Duration),
+    /// Transfer leadership to this voter, which has a higher priority.
     TransferTo(RaftId),
-}
-
-/// Why a leader steps down.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Symptom {
-    Unreachable,
-    StalledLog,
-    HungDisk,
-}
-
-impl fmt::Display for Symptom {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unreachable => write!(f, "a majority of the nodes cannot reach this node: {LINK_REMEDY}"),
-            Self::StalledLog => write!(f, "it commits no entries, although the other nodes are healthy: {LINK_REMEDY}"),
-            Self::HungDisk => write!(f, "its disk does not complete writes: {DISK_REMEDY}"),
-        }
-    }
+    /// Leave leadership to the best follower, because this node is sick.
+    Resign,
 }
 
 /// The input of a decision.
@@ -114,10 +87,10 @@ struct FailoverView<'a> {
     own: Progress,
     peers: BTreeMap<RaftId, Evidence>,
     catch_up_index: u64,
-    last_log_index: u64,
     leader_contact_age: Option<Duration>,
+    /// For how long the leader's lease has been void.
+    void_time: Option<Duration>,
     apply_lag: u64,
-    may_step_down: bool,
     /// This node's leader priority, or `None` after a manual transfer.
     priority: Option<u32>,
     links: &'a Links,
@@ -134,72 +107,73 @@ impl FailoverView<'_> {
         reports.map(|report| report.last_sync).filter(|time| *time < self.limits.sustained).collect()
     }
 
-    /// Assesses the voters other than this node.
-    fn assess_peers(&self, catch_up_timeout: Duration) -> Voters {
-        // While nothing is committed, every entry that a follower still receives brings the next commit closer.
-        let index = if self.own.log_stall >= self.limits.failed { self.last_log_index } else { self.catch_up_index };
-        let baseline = Baseline { index, catch_up_timeout, limits: self.limits };
-        Voters::assess(self.voter_sets.clone(), self.peers.clone(), baseline)
+    /// Returns whether this node is the leader, and has stopped defending its lease. A follower waits for `report_age`
+    /// before it acts on that, so a stall lasts for `failed` in all.
+    fn is_yielding(&self) -> bool {
+        self.led_term.is_some() && self.own.log_stall >= self.limits.failed - self.limits.report_age
     }
 
-    /// Assesses the voters, including this node.
-    fn assess_all(&self) -> Voters {
-        let mut voters = self.assess_peers(self.limits.failed);
-        voters.assessed.insert(self.id, Assessment::new(self.own.clone().into(), Baseline::new(0, self.limits)));
-        voters
+    /// Returns whether a quorum reports that it cannot reach this node.
+    fn is_unreachable(&self) -> bool {
+        let is_cut_off = |report: &Progress| !report.reachable_peers.contains(&self.id);
+        let cut_off = self.peers.iter().filter(|(_, peer)| peer.report.as_ref().is_some_and(is_cut_off));
+        is_quorum(&self.voter_sets, &cut_off.map(|(id, _)| *id).collect())
+    }
+
+    /// Returns whether the other voters could serve without this node. A wrong no leaves the cluster as it is.
+    fn is_dispensable(&self) -> bool {
+        let others = Voters::assess(self.voter_sets.clone(), self.peers.clone(), self.catch_up_index, self.limits);
+        others.spare(|_, voter| voter.can_commit()).is_some()
+    }
+
+    /// Returns whether this node supports a candidate's pre-vote, if the lease and the logs allow it.
+    ///
+    /// A node that receives no heartbeats campaigns all the time, so two of them would win every election in turn. A
+    /// candidate that this node cannot reach therefore waits while the nodes that it does reach could elect another.
+    fn supports(&self, candidate: RaftId) -> bool {
+        let mut others = self.own.reachable_peers.clone();
+        others.retain(|id| Some(*id) != self.leader);
+        others.insert(self.id);
+        let time_without_leader =
+            self.leader_contact_age.unwrap_or(Duration::MAX).max(self.void_time.unwrap_or_default());
+        let has_alternative = time_without_leader < 2 * self.limits.failed && is_quorum(&self.voter_sets, &others);
+        !self.has_hung_disk() && (self.own.reachable_peers.contains(&candidate) || !has_alternative)
+    }
+
+    /// Such a node could not store a vote, so it stays out of pre-votes. A disk that is merely slow does not count.
+    fn has_hung_disk(&self) -> bool {
+        self.own.disk_stall >= self.limits.failed.max(2 * self.own.last_sync)
+    }
+
+    /// All followers lose the leader at the same moment. If two campaigned concurrently, they could split the vote and
+    /// have to wait for an election timeout after all, so they take turns in the order of their ids.
+    fn campaign_times(&self, old_leader: RaftId) -> Vec<Duration> {
+        let is_early = self.void_time.unwrap_or_default() < self.limits.failed;
+        if is_early && self.apply_lag > APPLY_LAG_MAX || self.has_hung_disk() {
+            return Vec::new();
+        }
+        // A turn must fit two pre-votes and a vote. Starting the second pre-vote any earlier would cancel the first.
+        let round_trip = self.round_trip.saturating_sub(ROUND_TRIP_ALLOWANCE);
+        let turn = CAMPAIGN_STAGGER + 3 * round_trip;
+        let offsets = [CAMPAIGN_OFFSETS[0], CAMPAIGN_OFFSETS[1] + round_trip * 5 / 4];
+        let followers: BTreeSet<_> = self.voter_sets.iter().flatten().filter(|id| **id != old_leader).collect();
+        let turns = (0..CAMPAIGN_ROUNDS_MAX).flat_map(|_| &followers).zip(0..).filter(|(id, _)| ***id == self.id);
+        turns.flat_map(|(_, number)| offsets.map(|offset| turn * number + offset)).collect()
     }
 }
 
-/// Returns for how long a quorum of the followers has received no response from the leader.
-fn unreachable_time(followers: &Voters) -> Duration {
-    let stall = |voter: &Assessment| voter.report.as_ref().map_or(Duration::ZERO, |report| report.leader_stall);
-    let is_shared = |time: &Duration| followers.spare(|_, voter| stall(voter) >= *time).is_some();
-    followers.assessed.values().map(stall).filter(|time| !time.is_zero()).filter(is_shared).max().unwrap_or_default()
-}
-
-/// Returns whether the leader lease would have expired, had no leader without a quorum renewed it. Such a leader may
-/// receive nothing, and so cannot decide to step down.
-fn is_lease_void(leader_contact_age: Option<Duration>, limits: StallLimits) -> bool {
-    leader_contact_age.is_some_and(|age| age >= limits.report_age)
-}
-
-/// Returns whether this follower should campaign in place of a candidate that it must reject. The appends of a leader
-/// that it cannot reach would otherwise reset its election timeout, and only nodes that cannot win would ever campaign.
-fn should_replace_candidate(view: &FailoverView<'_>) -> bool {
-    if view.own.leader_stall < view.limits.failed {
-        return false;
-    }
-    let voters = view.assess_all();
-    let unlinked: BTreeSet<_> = voters.unlinked_peers(view.id).collect();
-    voters.assessed[&view.id].is_working()
-        && voters.has_quorum(|id, voter| !unlinked.contains(&id) && voter.works_or_only_lags())
-}
-
-/// A period in which this node leads without an interruption.
-#[derive(Debug, Default)]
-struct Tenure {
-    term: u64,
-    since: Duration,
-    /// The last log index at its start.
-    start_index: u64,
-    /// Whether all voters have been working, with that index applied. Earlier step-downs have then helped.
-    has_recovered: bool,
-}
-
-impl Tenure {
-    fn record(&mut self, view: &FailoverView<'_>) {
-        let own = &view.own;
-        let is_current = own.durable_index >= self.start_index && own.log_stall.is_zero() && own.disk_stall.is_zero();
-        self.has_recovered = self.has_recovered || is_current && view.assess_all().are_all_working();
-    }
+fn is_quorum(voter_sets: &[BTreeSet<RaftId>], nodes: &BTreeSet<RaftId>) -> bool {
+    voter_sets.iter().all(|voters| 2 * voters.intersection(nodes).count() > voters.len())
 }
 
 /// Times are monotonic.
 #[derive(Debug, Default)]
 struct Failover {
-    tenure: Option<Tenure>,
-    /// The time of the last step-down, and how long a stall must last before the next one.
-    last_step_down: Option<(Duration, Duration)>,
+    /// The term that this node leads, and since when it has led without attempting a transfer.
+    tenure: Option<(u64, Duration)>,
+    /// When this leader was last within reach of the other voters.
+    reachable_at: Duration,
+    was_failing: bool,
     /// For how many samples the other voters could have served during the current stall of the disk.
     dispensable_samples: u32,
     step_downs: LeadershipBackoff,
@@ -210,29 +184,20 @@ struct Failover {
 
 impl Failover {
     fn decide(&mut self, event: FailoverEvent, view: &FailoverView<'_>) -> Option<FailoverAction> {
-        let previous = self.tenure.take().filter(|tenure| Some(tenure.term) == view.led_term);
+        let previous = self.tenure.take().filter(|(term, _)| Some(*term) == view.led_term);
         if let Some(term) = view.led_term {
-            let (since, start_index) = (view.now, view.last_log_index);
-            let mut tenure = previous.unwrap_or(Tenure { term, since, start_index, has_recovered: false });
-            tenure.record(view);
-            let led_for = view.now.saturating_sub(tenure.since);
-            let action = view.may_step_down.then(|| self.step_down(view, led_for, tenure.has_recovered)).flatten();
-            let action = action.or_else(|| self.transfer(view, led_for));
-            self.tenure = action.is_none().then_some(tenure);
+            let (_, since) = previous.unwrap_or((term, view.now));
+            let led_for = view.now.saturating_sub(since);
+            let action = self.resign(view, led_for).or_else(|| self.transfer(view, led_for));
+            self.tenure = action.is_none().then_some((term, since));
             return action;
         }
         let leader = view.leader.filter(|leader| *leader != view.id)?;
         let silence = view.leader_contact_age.unwrap_or_default().min(view.now.saturating_sub(self.last_probe_at));
         let probes_max = match event {
-            FailoverEvent::LeaderGone => return Some(FailoverAction::Campaign(self.campaign_times(view, leader))),
-            FailoverEvent::LeaderAlone => {
-                let is_void = is_lease_void(view.leader_contact_age, view.limits);
-                return is_void.then(|| FailoverAction::Campaign(self.campaign_times(view, leader)));
-            }
-            FailoverEvent::CandidateLags => {
-                // One turn is enough: the candidate keeps asking, and the reason is checked again each time.
-                let turn = || self.campaign_times(view, leader).into_iter().take(CAMPAIGN_OFFSETS.len()).collect();
-                return should_replace_candidate(view).then(|| FailoverAction::Campaign(turn()));
+            FailoverEvent::LeaderGone => return Some(FailoverAction::Campaign(view.campaign_times(leader))),
+            FailoverEvent::LeaseVoid => {
+                return view.campaign_times(leader).first().copied().map(FailoverAction::Challenge);
             }
             FailoverEvent::StreamBroken => PROBES_MAX,
             FailoverEvent::Tick if silence >= view.heartbeat.mul_f64(MISSED_HEARTBEATS_MAX) => 1,
@@ -242,17 +207,16 @@ impl Failover {
         Some(FailoverAction::ProbeLeader { probes_max })
     }
 
-    fn is_backing_off(&self, view: &FailoverView<'_>) -> bool {
-        self.step_downs.is_active(view.now)
-    }
-
-    /// A node that is backing off campaigns only after the others have had time to win. A leader that does not respond
-    /// gets twice that time, because it may still step down.
-    fn may_campaign(&self, view: &FailoverView<'_>) -> bool {
-        self.last_step_down.filter(|_| self.is_backing_off(view)).is_none_or(|(at, _)| {
-            let without_leader = view.leader_contact_age.unwrap_or(Duration::MAX).max(view.own.leader_stall / 2);
-            without_leader.min(view.now.saturating_sub(at)) >= view.limits.failed
-        })
+    /// Returns whether this node has just lost its leadership while it was sick. It then backs off: for a while,
+    /// transfers of leadership avoid it.
+    fn record_step_down(&mut self, view: &FailoverView<'_>) -> bool {
+        let is_sick = || view.is_yielding() || view.is_unreachable() || view.own.disk_stall >= view.limits.failed;
+        let is_failing = view.led_term.is_some() && is_sick();
+        let has_stepped_down = std::mem::replace(&mut self.was_failing, is_failing) && view.led_term.is_none();
+        if has_stepped_down {
+            self.step_downs.record_use(view.now);
+        }
+        has_stepped_down
     }
 
     /// Call this once per sample. Only time in which the others can serve counts: if the disks of a majority hang, an
@@ -260,39 +224,21 @@ impl Failover {
     fn should_exit(&mut self, view: &FailoverView<'_>) -> bool {
         if view.own.disk_stall.is_zero() {
             self.dispensable_samples = 0;
-        } else if view.assess_peers(view.limits.failed).spare(|_, voter| voter.delay <= view.limits.failed).is_some() {
+        } else if view.is_dispensable() {
             self.dispensable_samples += 1;
         }
         SAMPLE_INTERVAL * self.dispensable_samples >= view.limits.fatal
     }
 
-    /// Returns how long a stall must last before the next step-down, because this node has just stepped down. If no
-    /// leader has needed to soon after that delay, the step-down has helped. See also [`WAIVED_DELAY_MAX`].
-    fn step_down_delay(&self, view: &FailoverView<'_>) -> Duration {
-        let is_recent = |(at, delay): &(Duration, Duration)| view.now < *at + *delay + 2 * view.limits.sustained;
-        self.last_step_down.filter(is_recent).map_or(Duration::ZERO, |(_, delay)| delay)
-    }
-
-    fn step_down(&mut self, view: &FailoverView<'_>, led_for: Duration, has_recovered: bool) -> Option<FailoverAction> {
-        let delays = view.peers.values().filter_map(|peer| Some(peer.report.as_ref()?.step_down_delay));
-        let doubled = delays.fold(self.step_down_delay(view), Duration::max).max(view.limits.failed);
-        let is_waived = has_recovered && doubled <= view.limits.failed * WAIVED_DELAY_MAX;
-        let delay = if is_waived { view.limits.failed } else { doubled };
-        let others = view.assess_peers(delay);
-        let symptoms = [
-            (Symptom::Unreachable, unreachable_time(&others), delay),
-            (Symptom::StalledLog, view.own.log_stall, delay),
-            // The followers' disks are enough to commit, so this is less urgent.
-            (Symptom::HungDisk, view.own.disk_stall, delay.max(view.limits.sustained)),
-        ];
-        let (symptom, ..) = symptoms.into_iter().find(|(_, stall, limit)| {
-            // A report may still be about the previous leader, and a step-down may have found no successor.
-            let stall = led_for.min(*stall);
-            stall >= *limit && others.spare(|_, voter| voter.delay <= stall / SPEEDUP_MIN).is_some()
-        })?;
-        self.step_downs.record_use(view.now);
-        self.last_step_down = Some((view.now, (doubled * 2).min(DELAY_MAX)));
-        Some(FailoverAction::StepDown(symptom))
+    /// A leader may commit although its disk hangs or a majority cannot reach it. Its new entries can then outdate
+    /// every pre-vote, and followers before 0.5.0 hold none. The others first get the time to replace it.
+    fn resign(&mut self, view: &FailoverView<'_>, led_for: Duration) -> Option<FailoverAction> {
+        if !view.is_unreachable() {
+            self.reachable_at = view.now;
+        }
+        let is_sick = led_for.min(view.own.disk_stall) >= view.limits.sustained
+            || led_for.min(view.now.saturating_sub(self.reachable_at)) >= view.limits.failed;
+        (is_sick && view.is_dispensable()).then_some(FailoverAction::Resign)
     }
 
     /// Failed transfers also increase the delay.
@@ -303,20 +249,5 @@ impl Failover {
             self.transfers.record_use(view.now);
             FailoverAction::TransferTo(preferred)
         })
-    }
-
-    /// All followers lose the leader at the same moment. If two campaigned concurrently, they could split the vote and
-    /// have to wait for an election timeout after all, so they take turns in the order of their ids.
-    fn campaign_times(&self, view: &FailoverView<'_>, old_leader: RaftId) -> Vec<Duration> {
-        if view.apply_lag > APPLY_LAG_MAX || !self.may_campaign(view) {
-            return Vec::new();
-        }
-        // A turn must fit two pre-votes and a vote. Starting the second pre-vote any earlier would cancel the first.
-        let round_trip = view.round_trip.saturating_sub(ROUND_TRIP_ALLOWANCE);
-        let turn = CAMPAIGN_STAGGER + 3 * round_trip;
-        let offsets = [CAMPAIGN_OFFSETS[0], CAMPAIGN_OFFSETS[1] + round_trip * 5 / 4];
-        let followers: BTreeSet<_> = view.voter_sets.iter().flatten().filter(|id| **id != old_leader).collect();
-        let turns = (0..CAMPAIGN_ROUNDS_MAX).flat_map(|_| &followers).zip(0..).filter(|(id, _)| ***id == view.id);
-        turns.flat_map(|(_, number)| offsets.map(|offset| turn * number + offset)).collect()
     }
 }

@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::*;
-use crate::leader::assessment::{Assessment, Baseline};
+use crate::leader::assessment::Assessment;
 use crate::raft::progress::{Evidence, Progress, StallLimits};
 
 #[derive(Debug, Clone, Copy)]
@@ -70,7 +70,7 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
             OldBuild(_) => voter.report = None,
         }
     }
-    let voters = Voters::assess(vec![voters], evidence, Baseline::new(9, limits));
+    let voters = Voters::assess(vec![voters], evidence, 9, limits);
     ClusterHealth { observer: RaftId(1), voters, lost_peers, out_of_memory, reached_limit: None }
 }
 
@@ -128,11 +128,11 @@ fn tolerance_stops_and_problems_follow_from_disks_indexes_and_links() {
 fn slow_disk_is_reported_whatever_the_round_trip() {
     let ms = Duration::from_millis;
     for round_trip in [0, 100, 429].map(ms) {
-        let baseline = Baseline::new(0, StallLimits::new(Duration::ZERO, round_trip));
+        let limits = StallLimits::new(Duration::ZERO, round_trip);
         for (sync, is_working) in [(1_400, true), (1_500, false), (2_800, false), (9_000, false)] {
             let completed = Progress { last_sync: ms(sync), ..Progress::default() };
             for report in [completed, Progress { disk_stall: ms(sync), ..Progress::default() }] {
-                let voter = Assessment::new(report.into(), baseline);
+                let voter = Assessment::new(report.into(), 0, limits);
                 assert_eq!(voter.is_working(), is_working, "{round_trip:?}: {voter:?}");
             }
         }

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 /// Printed for `--help`, and when the arguments are invalid.
 pub(super) const USAGE: &str =
-    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--voters N] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--backlog KIND] [--rounds N] [--ask QUESTION] [--no-step-downs] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
+    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--voters N] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--backlog KIND] [--rounds N] [--ask QUESTION] [--plain-raft] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
   --steps M     simulated milliseconds with faults, healing not counted (10000)
   --seed FIRST  the first seed (drawn from the clock)
@@ -26,10 +26,10 @@ pub(super) const USAGE: &str =
   --without FAULTS  these, with commas between them, do not come about where they are drawn
   --only FAULT  every fault that is drawn is this one
   --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; two with a comma between them; or any, or none (any in half of the seeds, none with --only)
-  --backlog KIND  what followers lack when that fault begins: none, few-entries, log or snapshot (drawn from the seed)
-  --rounds N    how often a minority gets several faults, which then heal (0)
+  --backlog KIND  what followers lack when lasting faults begin: none, few-entries, log or snapshot (drawn from the seed)
+  --rounds N    how often a minority gets several faults, which then heal; 0 skips that (1, or 5 to 6 in a quarter of the seeds; 0 with --only)
   --ask QUESTION  what an operator asks at the end: none, health, can-stop, can-stop-wait or remove (drawn from the seed, none with --only)
-  --no-step-downs  no leader steps down once the persistent fault begins, as in plain Raft
+  --plain-raft  only election timeouts replace a leader once the persistent fault begins
   --once        run each seed once only, without comparing
   --stop-at-first  run no more seeds after one with a violation
   --require-coverage  fail if a cell of fault × role × phase was never hit
@@ -60,9 +60,9 @@ pub(super) struct Arguments {
     pub(super) only_fault: Option<SimFault>,
     pub(super) persistent_fault: Option<PersistentFault>,
     pub(super) backlog: Option<Backlog>,
-    pub(super) rounds: u64,
+    pub(super) rounds: Option<u64>,
     pub(super) question: Option<Question>,
-    pub(super) no_step_downs: bool,
+    pub(super) plain_raft: bool,
     pub(super) run_once: bool,
     pub(super) stop_at_first: bool,
     pub(super) require_coverage: bool,
@@ -108,9 +108,9 @@ impl Arguments {
                 "--only" => arguments.only_fault = Some(parse_value(&arg, &value()?)?),
                 "--persistent" => arguments.persistent_fault = Some(parse_value(&arg, &value()?)?),
                 "--backlog" => arguments.backlog = Some(parse_variant(&arg, &value()?)?),
-                "--rounds" => arguments.rounds = parse_value(&arg, &value()?)?,
+                "--rounds" => arguments.rounds = Some(parse_value(&arg, &value()?)?),
                 "--ask" => arguments.question = Some(parse_variant(&arg, &value()?)?),
-                "--no-step-downs" => arguments.no_step_downs = true,
+                "--plain-raft" => arguments.plain_raft = true,
                 "--once" => arguments.run_once = true,
                 "--stop-at-first" => arguments.stop_at_first = true,
                 "--one" => arguments.is_child = true,
@@ -145,9 +145,9 @@ impl Arguments {
         args.extend(self.only_fault.iter().flat_map(|only_fault| ["--only".to_owned(), only_fault.to_string()]));
         args.extend(self.persistent_fault.iter().flat_map(|fault| ["--persistent".to_owned(), fault.to_string()]));
         args.extend(self.backlog.iter().flat_map(|backlog| ["--backlog".to_owned(), backlog.to_string()]));
-        args.extend(["--rounds".to_owned(), self.rounds.to_string()]);
+        args.extend(self.rounds.iter().flat_map(|rounds| ["--rounds".to_owned(), rounds.to_string()]));
         args.extend(self.question.iter().flat_map(|question| ["--ask".to_owned(), question.to_string()]));
-        args.extend(self.no_step_downs.then(|| "--no-step-downs".to_owned()));
+        args.extend(self.plain_raft.then(|| "--plain-raft".to_owned()));
         args
     }
 }

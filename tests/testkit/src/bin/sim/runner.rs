@@ -27,7 +27,7 @@ pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
         backlog: arguments.backlog,
         rounds: arguments.rounds,
         question: arguments.question,
-        disables_step_downs: arguments.no_step_downs,
+        is_plain_raft: arguments.plain_raft,
         websocket: arguments.websocket,
         format_level: arguments.level,
         round_trip_ms: arguments.round_trip_ms,
@@ -93,10 +93,10 @@ fn run_seed(arguments: &Arguments, seed: u64) -> Result<SeedResult> {
         Ok(outcome) => outcome,
         Err(problem) => return Ok(SeedResult::Crashed(problem)),
     };
-    if first.needs_plain_raft_run() && !arguments.no_step_downs {
-        match run_child(&Arguments { no_step_downs: true, trace: None, ..arguments.clone() }, seed)? {
+    if first.needs_plain_raft_run() && !arguments.plain_raft {
+        match run_child(&Arguments { plain_raft: true, trace: None, ..arguments.clone() }, seed)? {
             Ok(plain) => first.compare_with_plain_raft(&plain),
-            Err(problem) => return Ok(SeedResult::Crashed(format!("with --no-step-downs: {problem}"))),
+            Err(problem) => return Ok(SeedResult::Crashed(format!("with --plain-raft: {problem}"))),
         }
     }
     if arguments.run_once {

@@ -1,6 +1,7 @@
 //! Which faults a run leaves in place, which followers lag, and what an operator asks.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::str::FromStr;
 
 use rand::rngs::StdRng;
@@ -16,6 +17,8 @@ const SERVICE_SALT: u64 = 0x7065_7273_6973_7473;
 const COMPOUND_SALT: u64 = 0x636f_6d70_6f75_6e64;
 const QUESTION_SALT: u64 = 0x7175_6573_7469_6f6e;
 const MAJORITY_SALT: u64 = 0x6d61_6a6f_7269_7479;
+/// The length of a series of faults. Delays that double with each fault show from the fifth.
+const SERIES_ROUNDS: RangeInclusive<u64> = 5..=6;
 
 /// The faults that can persist, and their relative probabilities. Those that heartbeats do not reveal are the most
 /// frequent.
@@ -62,16 +65,24 @@ pub enum PersistentFault {
     Both(InjectedFault, InjectedFault),
 }
 
+/// What a scenario checks.
+#[derive(Clone, Copy)]
+pub(super) enum Check {
+    /// The service and the reports of all healthy nodes.
+    Service,
+    /// Only that a healthy majority grants. The scenario draws its own faults for each round.
+    Majority { rounds: u64 },
+    /// That a yes is true.
+    Answer(Question),
+}
+
 /// One scenario with persistent faults.
 pub(in crate::sim) struct Plan {
     pub(super) faults: Vec<InjectedFault>,
     pub(super) backlog: Backlog,
-    /// With `Question::None`, the scenario checks the service during the faults.
-    pub(super) question: Question,
+    pub(super) check: Check,
     /// Whether one node or all nodes are at their memory limit when the question is asked.
     pub(super) lacks_memory: bool,
-    /// If not 0, the scenario instead draws its own faults this many times, and checks only the healthy majority.
-    pub(super) rounds: u64,
     /// For the remaining choices.
     pub(super) random: StdRng,
 }
@@ -95,11 +106,14 @@ impl Plan {
         (question != Question::None).then(|| Self::draw(options, voters, question, has_fault, random))
     }
 
-    /// Returns the scenario that checks the healthy majority, if the options ask for it.
+    /// Returns the scenario that checks the healthy majority. In a quarter of the seeds, it has a series of rounds.
     pub(in crate::sim) fn for_majority(options: &SimOptions, voters: usize) -> Option<Self> {
-        let (rounds, random) = (options.rounds, StdRng::seed_from_u64(options.seed ^ MAJORITY_SALT));
-        let (faults, backlog, question) = (Vec::new(), Backlog::None, Question::None);
-        (rounds > 0 && voters >= 3).then_some(Self { faults, backlog, question, lacks_memory: false, rounds, random })
+        let mut random = StdRng::seed_from_u64(options.seed ^ MAJORITY_SALT);
+        let drawn = if random.random_ratio(1, 4) { random.random_range(SERIES_ROUNDS) } else { 1 };
+        let rounds = options.rounds.or(options.only_fault.is_none().then_some(drawn))?;
+        let mut lag = StdRng::seed_from_u64(options.seed ^ MAJORITY_SALT ^ COMPOUND_SALT);
+        let (check, backlog) = (Check::Majority { rounds }, draw_backlog(options, voters, 6, &mut lag));
+        (rounds > 0 && voters >= 3).then_some(Self { faults: Vec::new(), backlog, check, lacks_memory: false, random })
     }
 
     pub(in crate::sim) fn has_backlog(&self) -> bool {
@@ -129,12 +143,17 @@ impl Plan {
         let faults = first.into_iter().chain(second.filter(|_| voters >= 5)).filter(|fault| fits(*fault)).collect();
         // A backlog is expensive, and matters most where several followers can lag at once.
         let one_in = if voters >= 5 { 2 } else { 4 } * if question == Question::None { 1 } else { 3 };
-        let drawn = [Backlog::FewEntries, Backlog::Log, Backlog::Snapshot][compound.random_range(0..3)];
-        let is_drawn = compound.random_ratio(1, one_in) && options.only_fault.is_none();
-        let backlog = options.backlog.or(is_drawn.then_some(drawn)).filter(|_| voters >= 3).unwrap_or(Backlog::None);
+        let backlog = draw_backlog(options, voters, one_in, &mut compound);
         let lacks_memory = question != Question::None && compound.random_ratio(1, 6);
-        Self { faults, backlog, question, lacks_memory, rounds: 0, random }
+        let check = if question == Question::None { Check::Service } else { Check::Answer(question) };
+        Self { faults, backlog, check, lacks_memory, random }
     }
+}
+
+fn draw_backlog(options: &SimOptions, voters: usize, one_in: u32, random: &mut StdRng) -> Backlog {
+    let drawn = [Backlog::FewEntries, Backlog::Log, Backlog::Snapshot][random.random_range(0..3)];
+    let is_drawn = random.random_ratio(1, one_in) && options.only_fault.is_none();
+    options.backlog.or(is_drawn.then_some(drawn)).filter(|_| voters >= 3).unwrap_or(Backlog::None)
 }
 
 fn draw_fault(random: &mut StdRng, include: impl Fn(InjectedFault) -> bool) -> Option<InjectedFault> {

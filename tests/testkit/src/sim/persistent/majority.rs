@@ -1,7 +1,7 @@
 //! Checks that a healthy, connected majority grants locks within one bound, whatever is wrong with the other nodes.
 //!
 //! Nothing here refers to the rules of failover. The faults come in rounds, each of which heals before the next, and
-//! the bound is the same in every round.
+//! the bound is the same in every round. Only the data that lagging followers lack adds to it.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -41,10 +41,11 @@ const FAULTS: [(SimFault, u32); 13] = [
 ];
 
 impl PersistentFaultRun<'_, '_> {
-    pub(super) fn check_majority_in_rounds(&mut self, mut leader: u64) -> Result<()> {
+    /// `transfer_ms` is how long the link of the lagging followers needs for what they lack in the first round.
+    pub(super) fn check_majority(&mut self, mut leader: u64, rounds: u64, mut transfer_ms: u64) -> Result<()> {
         // Half of the series repeat the same faults, as a faulty rollout does.
         let (is_rollout, mut faults) = (self.random.random::<bool>(), self.draw_faults()?);
-        for round in 1..=self.plan.rounds {
+        for round in 1..=rounds {
             let mut majority = self.run.member_nodes();
             majority.shuffle(&mut self.random);
             if is_rollout || self.random.random_ratio(3, 4) {
@@ -52,9 +53,11 @@ impl PersistentFaultRun<'_, '_> {
             }
             let sick: Vec<_> = majority.drain(..faults.len()).zip(faults.clone()).collect();
             self.inject_in_turn(&sick)?;
-            let description = format!("round {round}, leader {leader}, faults {sick:?}");
+            let description = format!("round {round}, leader {leader}, faults {sick:?}, lagging {:?}", self.lagging);
             self.run.env.monitor.log(format_args!("majority: {description}"));
-            if let Some(problem) = self.watch_grants(&majority, round == self.plan.rounds)? {
+            // A snapshot starts again under each new leader, and every sick node may have led.
+            let transfers_ms = std::mem::take(&mut transfer_ms) * (1 + sick.len() as u64);
+            if let Some(problem) = self.watch_grants(&majority, transfers_ms, round == rounds)? {
                 self.run
                     .env
                     .monitor
@@ -66,11 +69,12 @@ impl PersistentFaultRun<'_, '_> {
                 ("rounds", true),
                 ("fifth or later rounds", round >= 5),
                 ("rounds with two sick nodes", sick.len() > 1),
+                ("rounds with a lagging follower in the majority", majority.iter().any(|id| self.lagging.contains(id))),
                 ("rounds with several faults on the leader", has_several(leader)),
             ] {
                 self.run.env.monitor.record_cases(&format!("healthy majority/{case}"), applies.into());
             }
-            if round < self.plan.rounds {
+            if round < rounds {
                 let Some(next) = self.heal()? else { return Ok(()) };
                 leader = next;
             }
@@ -111,8 +115,8 @@ impl PersistentFaultRun<'_, '_> {
     }
 
     /// Runs until a node of the majority has granted several locks. Returns the violation if there is too long a gap.
-    fn watch_grants(&mut self, majority: &[u64], is_last_round: bool) -> Result<Option<String>> {
-        let gap_max = Duration::from_millis(GAP_MS_MAX + GAP_ROUND_TRIPS_MAX * self.round_trip_ms());
+    fn watch_grants(&mut self, majority: &[u64], transfers_ms: u64, is_last_round: bool) -> Result<Option<String>> {
+        let gap_max = Duration::from_millis(GAP_MS_MAX + GAP_ROUND_TRIPS_MAX * self.round_trip_ms() + transfers_ms);
         let stay = Duration::from_millis(if is_last_round { LAST_ROUND_MS } else { 0 });
         self.probes.values().for_each(|probe| probe.measurements.lock().latencies.clear());
         let (mut total, mut granted_at, mut resumed_at, mut longest_gap) = (0, Moment::now(), None, Duration::ZERO);

@@ -27,6 +27,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 
 pub use self::backlog::Backlog;
+use self::choice::Check;
 pub use self::choice::PersistentFault;
 pub(super) use self::choice::Plan;
 use self::expectations::{PlacedFault, Scenario};
@@ -60,10 +61,10 @@ impl SimRun<'_> {
             // If the admin was stopped during a revocation, this host still reads from all nodes continuously.
             self.env.sim.crash(revocation_probe::HOST_NAME);
         }
-        let host = match plan.question {
-            Question::None if plan.rounds > 0 => MAJORITY_HOST_NAME,
-            Question::None => HOST_NAME,
-            _ => QUESTION_HOST_NAME,
+        let host = match plan.check {
+            Check::Service => HOST_NAME,
+            Check::Majority { .. } => MAJORITY_HOST_NAME,
+            Check::Answer(_) => QUESTION_HOST_NAME,
         };
         let (random, probes, idle, lagging) = (plan.random.clone(), BTreeMap::new(), CancellationToken::new(), vec![]);
         with_fast_lookups(|| PersistentFaultRun { run: self, plan, random, host, probes, idle, lagging }.execute())
@@ -90,14 +91,14 @@ impl PersistentFaultRun<'_, '_> {
                 self.exhaust_memory()?;
             }
             let scenario = self.inject(leader)?;
-            if self.plan.question != Question::None {
-                self.run.env.monitor.log(format_args!("question: idle {}, {scenario:?}", !self.idle.is_cancelled()));
-                return self.ask_and_check(self.plan.question, &scenario);
-            }
-            if self.plan.rounds > 0 {
-                self.check_majority_in_rounds(leader)?;
-            } else {
-                self.check_during_fault(&scenario)?;
+            match self.plan.check {
+                Check::Service => self.check_during_fault(&scenario)?,
+                Check::Majority { rounds } => self.check_majority(leader, rounds, scenario.transfer_ms)?,
+                Check::Answer(question) => {
+                    let is_idle = !self.idle.is_cancelled();
+                    self.run.env.monitor.log(format_args!("question: idle {is_idle}, {scenario:?}"));
+                    return self.ask_and_check(question, &scenario);
+                }
             }
             self.heal()?;
         }

@@ -1,4 +1,4 @@
-//! Checks that the step-down rules never make a cluster much worse than plain Raft.
+//! Checks that Leasehold's rules for failover never make a cluster much worse than plain Raft.
 
 use serde::{Deserialize, Serialize};
 
@@ -26,7 +26,7 @@ impl SimOutcome {
             .is_some_and(|gap| gap.longest_wait_ms > gap.step_down_cost_ms_max || gap.unexpected_leader_changes > 0)
     }
 
-    /// Records the comparison with a run of the same seed in which no leader steps down.
+    /// Records the comparison with a run of the same seed without those rules.
     pub fn compare_with_plain_raft(&mut self, plain: &Self) {
         let Some(gap) = self.service_gap else { return };
         let case = match gap.compare(plain.service_gap) {
@@ -47,14 +47,14 @@ impl ServiceGap {
         let (wait, plain_wait, allowed) = (self.longest_wait_ms, plain.longest_wait_ms, self.step_down_cost_ms_max);
         let (changes, plain_changes) = (self.unexpected_leader_changes, plain.unexpected_leader_changes);
         if changes > plain_changes {
-            Err(format!("{changes} leader changes have no cause, but {plain_changes} without step-downs"))
+            Err(format!("{changes} leader changes have no cause, but {plain_changes} in plain Raft"))
         } else if !plain.has_resumed {
             Ok("plain Raft does not resume")
         } else if wait <= plain_wait + allowed {
             Ok("plain Raft is as slow")
         } else {
             Err(format!(
-                "a client waited {wait} ms, but {plain_wait} ms without step-downs, which may add {allowed} ms"
+                "a client waited {wait} ms, but {plain_wait} ms in plain Raft, which it may exceed by {allowed} ms"
             ))
         }
     }

@@ -27,6 +27,8 @@ const ATTEMPTS_DURATION: Duration = Duration::from_secs(6);
 const DELAY_STEPS: Range<u64> = 0..1_000;
 /// `can-stop --wait` documents that the node must be stopped within this time.
 const APPROVAL_LIFETIME: Duration = Duration::from_secs(15);
+/// A slow check can use up this much of its claim before it prints the approval.
+const APPROVAL_END: Duration = Duration::from_secs(2);
 const POLLS_PER_WAIT: usize = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A node with one of these responds, and is as useful as any other once the fault has ended.
@@ -180,9 +182,12 @@ impl PersistentFaultRun<'_, '_> {
                 self.run_steps(delay)?;
             }
             let approval = self.ask_can_stop(node, true)?;
-            if first_approved_at.is_some_and(|first: Moment| first.elapsed() >= APPROVAL_LIFETIME) {
+            let age = first_approved_at.map_or(Duration::ZERO, Moment::elapsed);
+            if age >= APPROVAL_LIFETIME {
                 break;
             }
+            let is_late_no = approval.is_none() && age >= APPROVAL_LIFETIME - APPROVAL_END;
+            self.run.env.monitor.record_cases("answers/no near the end of an approval", is_late_no.into());
             if let Some(text) = approval {
                 first_approved_at.get_or_insert_with(Moment::now);
                 texts.push(text);

@@ -22,6 +22,7 @@ impl PersistentFaultRun<'_, '_> {
         let (expected, monitor, topology) =
             (scenario.expectations(), self.run.env.monitor.clone(), &self.run.env.topology);
         let is_idle = !self.idle.is_cancelled();
+        let follows_step_down = scenario.voters.iter().filter_map(|id| monitor.node(*id)).any(|it| it.is_backing_off());
         let is_preferred = topology.preferred_leader.is_some_and(|id| !expected.healthy_nodes.contains(&id));
         let duration_min = Duration::from_millis(
             topology.scale_steps(FAULT_MS_MIN) + if is_preferred { PRIORITY_DELAY_MS } else { 0 },
@@ -32,9 +33,9 @@ impl PersistentFaultRun<'_, '_> {
         let (mut loaded_at, mut leaders, mut successors) = (None, vec![scenario.leader], vec![scenario.leader]);
         let (start_step, mut longest_wait) = (self.run.step, Duration::ZERO);
         let problem = loop {
-            if self.run.env.options.disables_step_downs {
-                // A node that restarts enables them again.
-                scenario.voters.iter().filter_map(|id| monitor.node(*id)).for_each(|node| node.disable_step_downs());
+            if self.run.env.options.is_plain_raft {
+                // A node that restarts has its own rules again.
+                scenario.voters.iter().filter_map(|id| monitor.node(*id)).for_each(|node| node.use_plain_raft());
             }
             self.run.step()?;
             let earlier = std::mem::replace(&mut leaders, monitor.leaders());
@@ -84,6 +85,7 @@ impl PersistentFaultRun<'_, '_> {
             ("idle", is_idle.into()),
             ("multiple-sites", (!self.run.env.topology.round_trip.is_zero()).into()),
             ("on-preferred-leader", is_preferred.into()),
+            ("leader-replaced-soon-after-a-step-down", (follows_step_down && changes > 0).into()),
             ("leader-changes", changes as u64),
         ] {
             monitor.record_cases(&format!("persistent fault cases/{case}"), count);
