@@ -349,6 +349,14 @@ fn former_leader_does_not_hold_up_the_next_election() {
     assert!(cases["healthy majority/rounds with several faults on the leader"].as_u64() > Some(1), "{cases}");
 }
 
+/// At distant sites, a leader that needs its own very slow disk commits just before each stall would count.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn leader_that_commits_too_rarely_for_any_client_is_replaced() {
+    let cases = passing_cases("--seed 30048 --once").unwrap();
+    assert!(cases["healthy majority/fifth or later rounds"].as_u64() > Some(0), "{cases}");
+}
+
 #[test]
 fn invalid_argument_is_named_in_error() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seeds", "0"]).output().unwrap();

@@ -103,8 +103,10 @@ struct StallTimers {
     leader_echoes: StallTimer,
     /// The shorter of `leader_echoes` and the stall of that link.
     leader_stall: Duration,
-    /// Runs while the leader is yielding, and this node has nothing left to store or apply.
+    /// Runs while the leader is yielding, and this node has nothing left to receive, store or apply.
     idle_under_yielding_leader: StallTimer,
+    /// Runs while the leader reports no stall of its log.
+    since_leader_stalled: StallTimer,
     /// The vote whose lease is void, and since when.
     void_lease: Option<(Vote, Duration)>,
     descriptors: StallTimer,
@@ -215,9 +217,10 @@ impl StallMonitor {
 
         // If this node is slow to store or apply entries, the leader may only be waiting for it.
         let is_storing = !timers.disk.stall.is_zero() && last.is_some_and(|last| syncs.durable_index < last.index);
-        let is_idle = stalled_at.is_some() && !is_storing && timers.log.stall.is_zero();
-        timers.idle_under_yielding_leader.sample(is_idle.then_some((0, term)));
-        let is_void = is_follower && timers.is_lease_void(has_heartbeats && is_lagging, limits);
+        let is_catching_up = has_heartbeats && is_lagging && timers.has_catch_up_advanced(limits);
+        let is_busy = is_catching_up || is_storing || !timers.log.stall.is_zero();
+        timers.sample_idle_time(stalled_at, is_busy, term, limits);
+        let is_void = is_follower && !is_catching_up && timers.is_lease_void(limits);
         timers.void_lease = is_void.then(|| timers.void_lease.filter(|(void, _)| *void == vote).unwrap_or((vote, now)));
 
         let is_cut_off = timers.leader_stall >= limits.failed || timers.disk.stall >= limits.sustained;
@@ -276,13 +279,25 @@ impl StallMonitor {
 }
 
 impl StallTimers {
-    /// Returns whether a follower has no use for its leader (RULES.md, M121). A new leader would restart a catch-up, so
-    /// the lease holds while one advances. On a slow link that works, the largest append takes seconds.
-    fn is_lease_void(&self, is_catching_up: bool, limits: StallLimits) -> bool {
-        let is_unresponsive = self.leader_stall >= limits.failed;
-        let catch_up_timeout = if is_unresponsive { limits.failed } else { limits.sustained };
-        (is_unresponsive || self.idle_under_yielding_leader.stall >= limits.report_age)
-            && !(is_catching_up && self.appends.stall < catch_up_timeout)
+    /// Returns whether a follower has no use for its leader (RULES.md, M121), unless it is catching up.
+    fn is_lease_void(&self, limits: StallLimits) -> bool {
+        self.leader_stall >= limits.failed || self.idle_under_yielding_leader.stall >= limits.report_age
+    }
+
+    /// A new leader would restart a catch-up. On a slow link that works, the largest append takes seconds.
+    fn has_catch_up_advanced(&self, limits: StallLimits) -> bool {
+        self.appends.stall < if self.leader_stall >= limits.failed { limits.failed } else { limits.sustained }
+    }
+
+    /// Stalls that follow each other add up. Otherwise a leader could commit just often enough to stay, but too rarely
+    /// for any client.
+    fn sample_idle_time(&mut self, stalled_at: Option<u64>, is_busy: bool, term: u64, limits: StallLimits) {
+        self.since_leader_stalled.sample(stalled_at.is_none_or(|index| index == 0).then_some((0, 0)));
+        let idle = &mut self.idle_under_yielding_leader;
+        let is_between_stalls = stalled_at.is_none() && self.since_leader_stalled.stall < limits.failed;
+        if is_busy || !is_between_stalls || idle.position != Some((0, term)) {
+            idle.sample((stalled_at.is_some() && !is_busy).then_some((0, term)));
+        }
     }
 
     fn log_changes(&mut self, limit: Duration) {
@@ -340,27 +355,41 @@ mod tests {
     }
 
     #[test]
-    fn lease_is_void_under_a_yielding_or_unresponsive_leader_unless_a_catch_up_advances() {
-        let timer = |ms| StallTimer { stall: Duration::from_millis(ms), ..StallTimer::default() };
+    fn lease_is_void_under_a_yielding_or_unresponsive_leader() {
         let limits = StallLimits::new(Duration::from_millis(400), Duration::ZERO);
-        for (idle, unresponsive, catch_up_stall, is_void) in [
-            (300, 1_400, None, false),
-            (400, 0, None, true),
-            (0, 1_500, None, true),
-            (90_000, 0, Some(4_900), false),
-            (90_000, 0, Some(5_000), true),
-            (0, 0, Some(90_000), false),
-            (0, 9_000, Some(1_400), false),
-            (0, 9_000, Some(1_500), true),
+        // Each character is a sample: the leader is stalled, alone or fine, or this node is busy, or has a new leader.
+        for (samples, leader_stall_ms, is_void) in [
+            ("ssss", 1_400, false),
+            ("sssss", 0, true),
+            ("", 1_500, true),
+            ("ssssbs", 0, false),
+            ("sss...........ss", 0, true),
+            ("sssss...........", 0, true),
+            ("sss................ss", 0, false),
+            ("sssssn", 0, false),
+            ("................aaaaa", 0, true),
+            ("................aaaaa.", 0, false),
         ] {
-            let timers = StallTimers {
-                idle_under_yielding_leader: timer(idle),
-                leader_stall: timer(unresponsive).stall,
-                appends: timer(catch_up_stall.unwrap_or(0)),
-                ..StallTimers::default()
-            };
-            let case = (idle, unresponsive, catch_up_stall);
-            assert_eq!(timers.is_lease_void(catch_up_stall.is_some(), limits), is_void, "{case:?}");
+            let mut timers =
+                StallTimers { leader_stall: Duration::from_millis(leader_stall_ms), ..StallTimers::default() };
+            for sample in samples.chars() {
+                let stalled_at = "sba".contains(sample).then_some(u64::from(sample != 'a'));
+                timers.sample_idle_time(stalled_at, sample == 'b', u64::from(sample == 'n'), limits);
+            }
+            assert_eq!(timers.is_lease_void(limits), is_void, "{samples}, {leader_stall_ms} ms");
+        }
+    }
+
+    #[test]
+    fn catch_up_may_pause_for_longer_while_the_leader_responds() {
+        let limits = StallLimits::new(Duration::from_millis(400), Duration::ZERO);
+        for (leader_stall, pause, has_advanced) in
+            [(0, 4_900, true), (0, 5_000, false), (1_500, 1_400, true), (1_500, 1_500, false)]
+        {
+            let appends = StallTimer { stall: Duration::from_millis(pause), ..StallTimer::default() };
+            let timers =
+                StallTimers { leader_stall: Duration::from_millis(leader_stall), appends, ..StallTimers::default() };
+            assert_eq!(timers.has_catch_up_advanced(limits), has_advanced, "{leader_stall} ms, {pause} ms");
         }
     }
 
