@@ -120,7 +120,7 @@ impl Voters {
 
     /// Returns whether the included voters are a quorum, whatever their links.
     pub(crate) fn has_quorum(&self, include: impl Fn(RaftId, &Assessment) -> bool) -> bool {
-        self.excess(&self.select(include)).is_some()
+        is_quorum(&self.sets, &self.select(include))
     }
 
     /// Returns by how many voters the largest fully connected subset of the included ones exceeds a quorum, or `None`
@@ -141,15 +141,19 @@ impl Voters {
         self.assessed.iter().filter(|(id, voter)| include(**id, voter)).map(|(id, _)| *id).collect()
     }
 
-    fn excess(&self, nodes: &BTreeSet<RaftId>) -> Option<u32> {
-        let excess = |voters: &BTreeSet<RaftId>| voters.intersection(nodes).count().checked_sub(voters.len() / 2 + 1);
-        u32::try_from(self.sets.iter().map(excess).min()??).ok()
-    }
-
     fn connected_excess(&self, nodes: &BTreeSet<RaftId>) -> Option<u32> {
-        let excess = self.excess(nodes)?;
+        let excess = quorum_excess(&self.sets, nodes)?;
         let broken_link = |id: &RaftId| Some([*id, self.unlinked_peers(*id).find(|peer| nodes.contains(peer))?]);
         let Some(ends) = nodes.iter().find_map(broken_link) else { return Some(excess) };
         ends.into_iter().filter_map(|end| self.connected_excess(&(nodes - &BTreeSet::from([end])))).max()
     }
+}
+
+pub(super) fn is_quorum(sets: &[BTreeSet<RaftId>], nodes: &BTreeSet<RaftId>) -> bool {
+    quorum_excess(sets, nodes).is_some()
+}
+
+fn quorum_excess(sets: &[BTreeSet<RaftId>], nodes: &BTreeSet<RaftId>) -> Option<u32> {
+    let excess = |voters: &BTreeSet<RaftId>| voters.intersection(nodes).count().checked_sub(voters.len() / 2 + 1);
+    u32::try_from(sets.iter().map(excess).min()??).ok()
 }

@@ -14,13 +14,14 @@ use tokio_util::sync::CancellationToken;
 
 use crate::apply::published::PublishedState;
 use crate::leader::lag::CommitHistory;
+use crate::leader::yielding::YieldReason;
 use crate::raft::network::Network;
 use crate::raft::peer_stats::PeerStats;
 use crate::raft::progress::{Evidence, StallLimits};
 use crate::raft::{Raft, server_changes};
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
-use crate::types::{LeaderId, Member, NodeNumber, RaftId, Role, TypeConfig};
+use crate::types::{LeaderId, Member, NodeNumber, RaftId, Role, TypeConfig, Vote};
 
 /// How often the age of the last contact is checked.
 const CONTACT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -80,8 +81,7 @@ struct LeaderReport {
     leader: LeaderId,
     /// This node may not have those entries yet.
     commit_index: u64,
-    /// The leader's last log index if it yields, or 0 if it yields because it has no quorum.
-    stalled_at: Option<u64>,
+    yield_reason: Option<YieldReason>,
 }
 
 /// A leadership that no quorum has acknowledged yet. The leader may have been partitioned before the first
@@ -219,13 +219,13 @@ impl Leadership {
     }
 
     /// Ignores the appends of a deposed leader.
-    pub(crate) fn record_append(&self, append: &AppendEntriesRequest<TypeConfig>, stalled_at: Option<u64>) {
+    pub(crate) fn record_append(&self, append: &AppendEntriesRequest<TypeConfig>, yield_reason: Option<YieldReason>) {
         let (leader, commit) = (append.vote.leader_id, append.leader_commit);
         let mut report = self.leader_report.lock();
         if report.is_none_or(|last| last.leader <= leader) {
             let earlier = report.filter(|last| last.leader == leader).map_or(0, |last| last.commit_index);
             *report =
-                Some(LeaderReport { leader, commit_index: commit.map_or(0, |id| id.index).max(earlier), stalled_at });
+                Some(LeaderReport { leader, commit_index: commit.map_or(0, |id| id.index).max(earlier), yield_reason });
         }
     }
 
@@ -234,8 +234,13 @@ impl Leadership {
     }
 
     /// Returns `None` unless `leader` yields.
-    pub(super) fn stalled_at(&self, leader: LeaderId) -> Option<u64> {
-        self.report_of(leader)?.stalled_at
+    pub(super) fn yield_reason(&self, leader: LeaderId) -> Option<YieldReason> {
+        self.report_of(leader)?.yield_reason
+    }
+
+    /// Returns the vote that is on disk.
+    pub(crate) fn vote(&self) -> Vote {
+        self.raft.server_metrics().borrow_watched().vote
     }
 
     /// Records that a message from a leader has just arrived.

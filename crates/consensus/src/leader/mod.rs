@@ -1,8 +1,8 @@
 //! The leader's tasks, and the code with which other nodes reach and monitor the leader.
 //!
 //! Commands go through [`forward`] and [`queue`] to the [`proposer`], and linearizable reads through [`read_index`].
-//! [`leadership`] tracks the current leader. [`failover`] and [`transfer`] replace it. [`stalls`] and [`echo`] measure
-//! progress, [`assessment`] judges each voter by it, and [`health`] explains the result.
+//! [`leadership`] tracks the current leader. [`failover`] and [`transfer`] replace it. [`stalls`], [`echo`] and
+//! [`yielding`] measure progress, [`assessment`] judges each voter by it, and [`health`] explains the result.
 
 pub(crate) mod assessment;
 pub(crate) mod bootstrap_command;
@@ -18,3 +18,4 @@ pub(crate) mod queue;
 pub(crate) mod read_index;
 pub(crate) mod stalls;
 pub(crate) mod transfer;
+pub(crate) mod yielding;

@@ -12,6 +12,7 @@ use parking_lot::Mutex;
 use crate::leader::assessment::Voters;
 use crate::leader::health::{CPU_REMEDY, ClusterHealth, DESCRIPTORS_REMEDY, DISK_REMEDY, LINK_REMEDY, SPACE_REMEDY};
 use crate::leader::leadership::Leadership;
+use crate::leader::yielding::{IdleTimer, YieldReason};
 use crate::raft::membership;
 use crate::raft::progress::{Evidence, Progress, StallLimits};
 use crate::storage::log::LogStore;
@@ -103,10 +104,7 @@ struct StallTimers {
     leader_echoes: StallTimer,
     /// The shorter of `leader_echoes` and the stall of that link.
     leader_stall: Duration,
-    /// Runs while the leader is yielding, and this node has nothing left to receive, store or apply.
-    idle_under_yielding_leader: StallTimer,
-    /// Runs while the leader reports no stall of its log.
-    since_leader_stalled: StallTimer,
+    idle: IdleTimer,
     /// The vote whose lease is void, and since when.
     void_lease: Option<(Vote, Duration)>,
     descriptors: StallTimer,
@@ -187,10 +185,10 @@ impl StallMonitor {
         let (now, contact_age) = (leadership.published.clock.monotonic(), leadership.leader_contact_age());
         let leader = leadership.with_current_leader(|leader, _| leader);
         let members = membership::latest(&leadership.raft);
-        let vote = leadership.raft.server_metrics().borrow_watched().vote;
+        let vote = leadership.vote();
         let is_follower = vote.committed && vote.leader_id.node_id != *leadership.raft.node_id();
-        let stalled_at = leadership.stalled_at(vote.leader_id);
-        let needed = leadership.commit_index().max(stalled_at.unwrap_or(0));
+        let yield_reason = leadership.yield_reason(vote.leader_id);
+        let needed = leadership.commit_index().max(yield_reason.and_then(YieldReason::stalled_index).unwrap_or(0));
         let is_lagging = last.is_none_or(|last| last.leader_id != vote.leader_id || last.index < needed);
         let lacks_descriptors = std::io::stderr().as_fd().try_clone_to_owned().is_err();
 
@@ -219,7 +217,7 @@ impl StallMonitor {
         let is_storing = !timers.disk.stall.is_zero() && last.is_some_and(|last| syncs.durable_index < last.index);
         let is_catching_up = has_heartbeats && is_lagging && timers.has_catch_up_advanced(limits);
         let is_busy = is_catching_up || is_storing || !timers.log.stall.is_zero();
-        timers.sample_idle_time(stalled_at, is_busy, term, limits);
+        timers.idle.sample(yield_reason, is_busy, term, limits);
         let is_void = is_follower && !is_catching_up && timers.is_lease_void(limits);
         timers.void_lease = is_void.then(|| timers.void_lease.filter(|(void, _)| *void == vote).unwrap_or((vote, now)));
 
@@ -281,23 +279,12 @@ impl StallMonitor {
 impl StallTimers {
     /// Returns whether a follower has no use for its leader (RULES.md, M121), unless it is catching up.
     fn is_lease_void(&self, limits: StallLimits) -> bool {
-        self.leader_stall >= limits.failed || self.idle_under_yielding_leader.stall >= limits.report_age
+        self.leader_stall >= limits.failed || self.idle.has_expired(limits)
     }
 
     /// A new leader would restart a catch-up. On a slow link that works, the largest append takes seconds.
     fn has_catch_up_advanced(&self, limits: StallLimits) -> bool {
         self.appends.stall < if self.leader_stall >= limits.failed { limits.failed } else { limits.sustained }
-    }
-
-    /// Stalls that follow each other add up. Otherwise a leader could commit just often enough to stay, but too rarely
-    /// for any client.
-    fn sample_idle_time(&mut self, stalled_at: Option<u64>, is_busy: bool, term: u64, limits: StallLimits) {
-        self.since_leader_stalled.sample(stalled_at.is_none_or(|index| index == 0).then_some((0, 0)));
-        let idle = &mut self.idle_under_yielding_leader;
-        let is_between_stalls = stalled_at.is_none() && self.since_leader_stalled.stall < limits.failed;
-        if is_busy || !is_between_stalls || idle.position != Some((0, term)) {
-            idle.sample((stalled_at.is_some() && !is_busy).then_some((0, term)));
-        }
     }
 
     fn log_changes(&mut self, limit: Duration) {
@@ -355,28 +342,11 @@ mod tests {
     }
 
     #[test]
-    fn lease_is_void_under_a_yielding_or_unresponsive_leader() {
+    fn lease_is_void_under_an_unresponsive_leader() {
         let limits = StallLimits::new(Duration::from_millis(400), Duration::ZERO);
-        // Each character is a sample: the leader is stalled, alone or fine, or this node is busy, or has a new leader.
-        for (samples, leader_stall_ms, is_void) in [
-            ("ssss", 1_400, false),
-            ("sssss", 0, true),
-            ("", 1_500, true),
-            ("ssssbs", 0, false),
-            ("sss...........ss", 0, true),
-            ("sssss...........", 0, true),
-            ("sss................ss", 0, false),
-            ("sssssn", 0, false),
-            ("................aaaaa", 0, true),
-            ("................aaaaa.", 0, false),
-        ] {
-            let mut timers =
-                StallTimers { leader_stall: Duration::from_millis(leader_stall_ms), ..StallTimers::default() };
-            for sample in samples.chars() {
-                let stalled_at = "sba".contains(sample).then_some(u64::from(sample != 'a'));
-                timers.sample_idle_time(stalled_at, sample == 'b', u64::from(sample == 'n'), limits);
-            }
-            assert_eq!(timers.is_lease_void(limits), is_void, "{samples}, {leader_stall_ms} ms");
+        for (stall_ms, is_void) in [(1_400, false), (1_500, true)] {
+            let timers = StallTimers { leader_stall: Duration::from_millis(stall_ms), ..StallTimers::default() };
+            assert_eq!(timers.is_lease_void(limits), is_void, "{stall_ms} ms");
         }
     }
 

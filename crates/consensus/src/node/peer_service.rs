@@ -27,6 +27,7 @@ use crate::leader::leadership::Leadership;
 use crate::leader::queue::ProposerHandle;
 use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
+use crate::leader::yielding::YieldReason;
 use crate::leader::{echo, forward, read_index};
 use crate::node::peer_queries::QueryHandler;
 use crate::raft::Raft;
@@ -318,7 +319,7 @@ impl Peer for PeerService {
             std::future::ready(match message {
                 Ok(message) if integrity.check_append(&message).is_err() => None,
                 Ok(message @ pb::AppendRequest { alone, stalled_at, .. }) => convert::append_from_pb(message)
-                    .inspect(|append| leadership.record_append(append, alone.then_some(stalled_at)))
+                    .inspect(|append| leadership.record_append(append, YieldReason::from_append(alone, stalled_at)))
                     .inspect_err(|error| tracing::error!(%error, "rejected an append"))
                     .ok(),
                 Err(status) => {
@@ -364,15 +365,15 @@ impl Peer for PeerService {
         self.check_sender(request.metadata())?;
         let message = request.into_inner();
         let pre_vote = message.pre_vote;
-        let own_vote = self.raft.server_metrics().borrow_watched().vote;
+        let own_vote = self.leadership.vote();
         let vote = convert::vote_request_from_pb(message, own_vote).map_err(malformed_status)?;
         self.integrity.check_vote(&vote)?;
         let response = async {
-            let rejects_pre_vote = self.failover.prepare_vote(vote.vote.leader_id.node_id).await;
+            self.failover.revoke_void_lease().await;
             if !pre_vote {
                 return self.raft.vote(vote).await.map_err(fatal_status);
             }
-            if rejects_pre_vote {
+            if self.failover.rejects_pre_vote(vote.vote.leader_id.node_id) {
                 return Ok(VoteResponse::new(own_vote, self.log.vote_and_last_id().1, false));
             }
             self.raft.pre_vote(vote).await.map_err(fatal_status)

@@ -15,7 +15,8 @@ use openraft::raft::{TransferLeaderRequest, VoteRequest};
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
-use super::{Failover, FailoverAction, FailoverEvent, FailoverView, is_quorum};
+use super::{Failover, FailoverAction, FailoverEvent, FailoverView};
+use crate::leader::assessment::is_quorum;
 use crate::leader::forward::Forwarder;
 use crate::leader::health::{DISK_REMEDY, LINK_REMEDY};
 use crate::leader::leadership::Leadership;
@@ -62,16 +63,17 @@ impl FailoverDriver {
         self.stream_broken.notify_one();
     }
 
-    /// Must be called before openraft handles a vote request. Returns whether to reject it if it is a pre-vote.
-    pub(crate) async fn prepare_vote(&self, candidate: RaftId) -> bool {
-        if self.is_plain_raft.load(Ordering::Relaxed) {
-            return false;
-        }
+    /// Must be called before openraft handles a vote or a pre-vote.
+    pub(crate) async fn revoke_void_lease(&self) {
         let vote = self.vote();
-        if self.stalls.void_time(vote).is_some() {
+        if !self.is_plain_raft.load(Ordering::Relaxed) && self.stalls.void_time(vote).is_some() {
             self.revoke_lease(vote).await;
         }
-        self.has_renewed_lease(Duration::ZERO) || !self.view().supports(candidate)
+    }
+
+    pub(crate) fn rejects_pre_vote(&self, candidate: RaftId) -> bool {
+        !self.is_plain_raft.load(Ordering::Relaxed)
+            && (self.has_renewed_lease(Duration::ZERO) || !self.view().supports(candidate))
     }
 
     /// Returns whether this node revoked the leader lease, but the leader has renewed it since, and it would have been
@@ -145,7 +147,7 @@ impl FailoverDriver {
     }
 
     fn vote(&self) -> Vote {
-        self.leadership.raft.server_metrics().borrow_watched().vote
+        self.leadership.vote()
     }
 
     fn last_log_id(&self) -> Option<LogId> {
@@ -184,11 +186,9 @@ impl FailoverDriver {
             FailoverAction::Campaign(times) => self.campaign(vote, times).await,
             FailoverAction::Challenge(delay) => self.challenge(vote, delay).await,
             FailoverAction::Resign => {
-                let Some(successor) = best_successor(&self.leadership) else { return };
-                tracing::warn!(
-                    "stepping down as the leader: its disk or its links fail: run `leasehold cluster health`"
-                );
-                resign(&self.leadership, successor).await;
+                if let Some(successor) = best_successor(&self.leadership) {
+                    resign(&self.leadership, successor).await;
+                }
             }
             FailoverAction::TransferTo(to) => {
                 tracing::info!(to = to.number(), "transferring leadership to a node with a higher leader-priority");
@@ -240,8 +240,8 @@ impl FailoverDriver {
         let responses: FuturesUnordered<_> = membership::peers(raft).into_iter().map(poll).collect();
         // The timeout of a vote grows with slow disks, and one silent peer must not delay the next round that long.
         let mut responses = pin!(responses.take_until(tokio::time::sleep(self.leadership.stall_limits().echo)));
-        let mut supporters = BTreeSet::from([*raft.node_id()]);
-        while !is_quorum(&membership::voter_sets(raft), &supporters) {
+        let (voter_sets, mut supporters) = (membership::voter_sets(raft), BTreeSet::from([*raft.node_id()]));
+        while !is_quorum(&voter_sets, &supporters) {
             let Some(supporter) = responses.next().await else { return };
             supporters.extend(supporter);
         }

@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use self::backoff::LeadershipBackoff;
-use crate::leader::assessment::Voters;
+use crate::leader::assessment::{Voters, is_quorum};
 use crate::leader::stalls::SAMPLE_INTERVAL;
 use crate::raft::progress::{Evidence, Progress, StallLimits};
 use crate::transport::links::Links;
@@ -160,10 +160,6 @@ impl FailoverView<'_> {
         let turns = (0..CAMPAIGN_ROUNDS_MAX).flat_map(|_| &followers).zip(0..).filter(|(id, _)| ***id == self.id);
         turns.flat_map(|(_, number)| offsets.map(|offset| turn * number + offset)).collect()
     }
-}
-
-fn is_quorum(voter_sets: &[BTreeSet<RaftId>], nodes: &BTreeSet<RaftId>) -> bool {
-    voter_sets.iter().all(|voters| 2 * voters.intersection(nodes).count() > voters.len())
 }
 
 /// Times are monotonic.

@@ -9,8 +9,8 @@ use crate::sim::{InjectedFault, SimFault, TargetRole};
 const OUTAGE_MS_MAX: u64 = 3_000;
 /// With several faults or lagging followers, at any supported round trip. The time for the transfers is added.
 const COMPOUND_OUTAGE_MS_MAX: u64 = 15_000;
-/// What the step-down rules may add to the outage of plain Raft, besides the round trips of one outage.
-const STEP_DOWN_COST_MS_MAX: u64 = 5_000;
+/// What our rules may add to the outage of plain Raft, besides the round trips of one outage.
+const RULES_COST_MS_MAX: u64 = 5_000;
 const ACQUIRE_MS_MAX: u64 = 1_000;
 const DETECTION_MS_MAX: u64 = 10_000;
 /// An operator's check may overlook a fault that is younger than this many ms and round trips.
@@ -106,8 +106,8 @@ impl Scenario {
         }
     }
 
-    pub(super) fn step_down_cost_ms_max(&self) -> u64 {
-        self.plus_round_trips(STEP_DOWN_COST_MS_MAX, ROUND_TRIPS_PER_OUTAGE)
+    pub(super) fn rules_cost_ms_max(&self) -> u64 {
+        self.plus_round_trips(RULES_COST_MS_MAX, ROUND_TRIPS_PER_OUTAGE)
     }
 
     /// Returns the age from which an operator's check must account for a fault.

@@ -15,7 +15,7 @@ pub struct ServiceGap {
     /// The leader changes that no fault explains.
     pub(super) unexpected_leader_changes: usize,
     /// How much the step-down rules may add to the longest wait.
-    pub(super) step_down_cost_ms_max: u64,
+    pub(super) rules_cost_ms_max: u64,
 }
 
 impl SimOutcome {
@@ -23,7 +23,7 @@ impl SimOutcome {
     #[must_use]
     pub fn needs_plain_raft_run(&self) -> bool {
         self.service_gap
-            .is_some_and(|gap| gap.longest_wait_ms > gap.step_down_cost_ms_max || gap.unexpected_leader_changes > 0)
+            .is_some_and(|gap| gap.longest_wait_ms > gap.rules_cost_ms_max || gap.unexpected_leader_changes > 0)
     }
 
     /// Records the comparison with a run of the same seed without those rules.
@@ -44,7 +44,7 @@ impl ServiceGap {
     fn compare(self, plain: Option<Self>) -> Result<&'static str, String> {
         let plain = plain.filter(|plain| plain.start_step == self.start_step);
         let plain = plain.ok_or("the two runs differ before the faults begin")?;
-        let (wait, plain_wait, allowed) = (self.longest_wait_ms, plain.longest_wait_ms, self.step_down_cost_ms_max);
+        let (wait, plain_wait, allowed) = (self.longest_wait_ms, plain.longest_wait_ms, self.rules_cost_ms_max);
         let (changes, plain_changes) = (self.unexpected_leader_changes, plain.unexpected_leader_changes);
         if changes > plain_changes {
             Err(format!("{changes} leader changes have no cause, but {plain_changes} in plain Raft"))
@@ -71,7 +71,7 @@ mod tests {
             longest_wait_ms,
             has_resumed,
             unexpected_leader_changes: 0,
-            step_down_cost_ms_max: 5_000,
+            rules_cost_ms_max: 5_000,
         };
         assert!(gap(12_000, true).compare(Some(gap(7_000, true))).is_ok());
         assert!(gap(12_001, true).compare(Some(gap(7_000, true))).is_err());

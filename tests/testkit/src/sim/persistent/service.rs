@@ -66,7 +66,7 @@ impl PersistentFaultRun<'_, '_> {
             start_step,
             longest_wait_ms: u64::try_from(longest_wait.as_millis())?,
             has_resumed: problem.is_none(),
-            step_down_cost_ms_max: scenario.step_down_cost_ms_max(),
+            rules_cost_ms_max: scenario.rules_cost_ms_max(),
         });
         if let Some(problem) = problem {
             self.record_violation(&format!("{problem} (idle {is_idle}, {scenario:?})"));
