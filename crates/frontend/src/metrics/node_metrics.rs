@@ -44,7 +44,7 @@ pub(crate) fn render_tls_metrics(security: Option<&TlsPolicy>, is_exposed: bool)
     output.write_metric(
         "leasehold_certificate_expires_seconds",
         "gauge",
-        "Time until the certificate expires",
+        "Time until the certificate, one of its intermediates or its CA expires",
         expires_in,
     );
     output.0

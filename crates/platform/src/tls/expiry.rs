@@ -1,22 +1,43 @@
-//! Extracts the expiry time from a certificate (RFC 5280).
+//! Finds the time at which a certificate chain expires (RFC 5280).
+
+use rustls::pki_types::CertificateDer;
 
 const VERSION_TAG: u8 = 0xa0;
 const UTC_TIME_TAG: u8 = 0x17;
 
-/// Returns the certificate's `notAfter` in seconds since the Unix epoch, or `None` if it cannot be parsed.
-pub(super) fn parse_not_after(certificate: &[u8]) -> Option<u64> {
+struct CertificateFields<'a> {
+    issuer: &'a [u8],
+    subject: &'a [u8],
+    /// In seconds since the Unix epoch.
+    not_after: u64,
+}
+
+/// Returns the earliest expiry on the path from the first certificate to its root, in seconds since the Unix epoch.
+/// Unrelated certificates do not count, and neither does one that has a renewed copy.
+pub(super) fn chain_expiry(certificates: &[CertificateDer<'_>]) -> Option<u64> {
+    let (leaf, others) = certificates.split_first()?;
+    let mut others: Vec<_> = others.iter().filter_map(|certificate| parse_fields(certificate)).collect();
+    let CertificateFields { mut issuer, not_after: mut expiry, .. } = parse_fields(leaf)?;
+    while let Some(next) = others.iter().filter(|other| other.subject == issuer).max_by_key(|other| other.not_after) {
+        let subject = std::mem::replace(&mut issuer, next.issuer);
+        expiry = expiry.min(next.not_after);
+        others.retain(|other| other.subject != subject);
+    }
+    Some(expiry)
+}
+
+fn parse_fields(certificate: &[u8]) -> Option<CertificateFields<'_>> {
     let (_, certificate, _) = split_der_element(certificate)?;
     let (_, mut rest, _) = split_der_element(certificate)?;
     if rest.first() == Some(&VERSION_TAG) {
         rest = split_der_element(rest)?.2;
     }
-    // Skip the serial number, the signature algorithm and the issuer.
-    for _ in 0..3 {
-        rest = split_der_element(rest)?.2;
-    }
-    let (_, validity, _) = split_der_element(rest)?;
+    // Skip the serial number and the signature algorithm.
+    let (_, issuer, rest) = split_der_element(split_der_element(split_der_element(rest)?.2)?.2)?;
+    let (_, validity, rest) = split_der_element(rest)?;
+    let (_, subject, _) = split_der_element(rest)?;
     let (tag, end, _) = split_der_element(split_der_element(validity)?.2)?;
-    parse_asn1_time(tag, str::from_utf8(end).ok()?)
+    Some(CertificateFields { issuer, subject, not_after: parse_asn1_time(tag, str::from_utf8(end).ok()?)? })
 }
 
 /// Returns the tag and contents of the first DER element, and the remaining bytes.
@@ -53,7 +74,7 @@ fn parse_asn1_time(tag: u8, text: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+    use rcgen::{CertificateParams, DnType, Issuer, KeyPair, date_time_ymd};
 
     use super::*;
 
@@ -68,8 +89,33 @@ mod tests {
             let mut params = CertificateParams::default();
             params.not_after = date_time_ymd(year, month, day);
             let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
-            assert_eq!(parse_not_after(certificate.der()), Some(end), "{year}-{month}-{day}");
+            assert_eq!(chain_expiry(&[certificate.into()]), Some(end), "{year}-{month}-{day}");
         }
-        assert_eq!(parse_not_after(b"nonsense"), None);
+        assert_eq!(chain_expiry(&[b"nonsense"[..].into()]), None);
+    }
+
+    #[test]
+    fn chain_expires_with_its_earliest_certificate() {
+        let key = KeyPair::generate().unwrap();
+        let params = |name: &str, year| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::CommonName, name);
+            params.not_after = date_time_ymd(year, 1, 1);
+            params
+        };
+        let issue = |&(name, issuer, year): &(&str, &str, i32)| {
+            params(name, year).signed_by(&key, &Issuer::new(params(issuer, year), &key)).unwrap().into()
+        };
+        let (node, ca, root) = (("node", "ca", 2040), ("ca", "root", 2050), ("root", "root", 2060));
+        for (certificates, year) in [
+            (&[node, ca, root][..], 2040),
+            (&[node, ("ca", "root", 2030), root], 2030),
+            (&[node, ca, ("root", "root", 2031)], 2031),
+            (&[node, ca, ("root", "root", 2031), root], 2040),
+            (&[node, ("old", "old", 2030), ca, root], 2040),
+        ] {
+            let expected = u64::try_from(date_time_ymd(year, 1, 1).unix_timestamp()).ok();
+            assert_eq!(chain_expiry(&certificates.iter().map(issue).collect::<Vec<_>>()), expected, "{certificates:?}");
+        }
     }
 }

@@ -17,7 +17,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use super::certificates::{CERTIFICATE_LIFETIME, CertificateIssuer, PEER_VERIFICATION_TIME, ca_certificate};
 use super::crypto_provider;
-use super::expiry::parse_not_after;
+use super::expiry::chain_expiry;
 use super::files::{self, CertificateFiles};
 use super::port_config::PortConfig;
 use super::secret::{ClusterSecret, read_secrets};
@@ -75,7 +75,7 @@ pub(crate) struct TlsConfigs {
     node_verifier: Arc<PeerVerifier>,
     /// `None` if the certificate is loaded from a file.
     issuer: Option<Arc<CertificateIssuer>>,
-    /// The expiry of a certificate loaded from a file, in seconds since the Unix epoch.
+    /// The expiry of a certificate chain loaded from files, in seconds since the Unix epoch.
     expires_at_secs: Option<u64>,
 }
 
@@ -194,7 +194,7 @@ impl NodeTls {
         }
     }
 
-    /// Returns the certificate's remaining validity, or `None` if its expiry could not be parsed. A certificate issued
+    /// Returns the chain's remaining validity, or `None` if its expiry could not be parsed. A certificate issued
     /// from a secret is reissued daily, so it always reports the full lifetime.
     #[must_use]
     pub fn expires_in(&self) -> Option<Duration> {
@@ -223,7 +223,8 @@ impl TlsConfigs {
 
     pub(super) fn from_files(files: &CertificateFiles, content: &files::PemContents) -> Result<Self, String> {
         let (certified, roots) = files.parse(content, &crypto_provider())?;
-        let expires_at_secs = certified.cert.first().and_then(|certificate| parse_not_after(certificate));
+        let files::PemContents([_, _, authority]) = content;
+        let expires_at_secs = chain_expiry(&[certified.cert.clone(), files::parse_certificates(authority)?].concat());
         let single = Arc::new(SingleCertAndKey::from(certified));
         let configs = Self::new(roots, single.clone(), single, NamePolicy::AnyNode, None);
         Ok(Self { expires_at_secs, ..configs.map_err(|error| error.to_string())? })
