@@ -35,6 +35,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
         description: format!("the leadership of {name}"),
         locks: vec![LockSpec::exclusive(name)],
         wait: wait.wait(),
+        conflict_exit: Exit::NotAcquired,
         is_quiet: wait.quiet,
         at_least: Duration::ZERO,
         ttl: ttl.unwrap_or(TTL_DEFAULT),

@@ -44,6 +44,9 @@ pub struct LockArgs {
     /// early if leasehold is stopped
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     at_least: Option<Duration>,
+    /// Exit with this code instead of 75 if --try or --wait does not get the lock; use 0 where a failure is retried
+    #[arg(short = 'E', long, value_name = "CODE")]
+    conflict_exit_code: Option<u8>,
     #[command(flatten)]
     client: ClientArgs,
     /// Command and arguments, run without a shell
@@ -57,6 +60,8 @@ pub(super) struct LockJob {
     pub(super) description: String,
     pub(super) locks: Vec<LockSpec>,
     pub(super) wait: Wait,
+    /// The result if the locks are busy.
+    pub(super) conflict_exit: Exit,
     /// Suppresses the message that names the holder of a busy lock.
     pub(super) is_quiet: bool,
     /// This process holds the locks at least this long, even if the command exits sooner.
@@ -80,11 +85,12 @@ impl LockJob {
 }
 
 pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
-    let LockArgs { names, request, at_least, client, command } = args;
+    let LockArgs { names, request, at_least, conflict_exit_code, client, command } = args;
     let job = LockJob {
         description: names.join(", "),
         locks: request.lock_specs(&names),
         wait: request.wait.wait(),
+        conflict_exit: conflict_exit_code.map_or(Exit::NotAcquired, Exit::Custom),
         is_quiet: request.wait.quiet,
         at_least: at_least.unwrap_or_default(),
         ttl: request.ttl(),
@@ -123,7 +129,7 @@ pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
     };
     let exit = match exit {
         Ok(Ok(Some(guard))) => run_and_release(&job, guard, &mut signals).await,
-        Ok(Ok(None)) => Ok(Ok(Exit::NotAcquired)),
+        Ok(Ok(None)) => Ok(Ok(job.conflict_exit)),
         Ok(Err(failure)) => Err(failure),
         Err(signal) => Ok(Err(signal)),
     };

@@ -73,3 +73,12 @@ fn history_and_watches_show_reservations() {
         assert_eq!(is_replicated, level == "6");
     }
 }
+
+#[test]
+fn conflict_exit_code_replaces_only_the_code_of_a_skipped_run() {
+    let cluster = Cluster::start();
+    let job = |code| cluster.run(["lock", "job", "--try", "--min-hold", "1h", "-E", code, "--", "sh", "-c", "exit 75"]);
+    assert_eq!(job("0").code, 75, "the command's own code");
+    assert_eq!([job("0").code, job("3").code, job("256").code], [0, 3, 64]);
+    assert_eq!(cluster.run(["lock", "job", "--wait", "1ms", "--conflict-exit-code=0", "--", "false"]).code, 0);
+}
