@@ -3,6 +3,7 @@
 pub(crate) mod can_stop;
 mod closed_namespaces;
 mod encryption;
+mod endpoints;
 mod format_level;
 pub(crate) mod health;
 mod placement;

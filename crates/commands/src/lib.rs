@@ -44,6 +44,7 @@ mod renew;
 mod secret;
 mod session;
 mod set_value;
+mod shorten_grace_period;
 mod subcommands;
 mod top;
 mod track;
@@ -122,6 +123,7 @@ async fn dispatch(subcommand: ClientCommand, read_backup: ReadBackup) -> Result<
         ClientCommand::Cluster(ClusterCommand::CanStop(args)) => Box::pin(cluster::can_stop::run(args)).await,
         ClientCommand::Cluster(ClusterCommand::RaiseLevel(args)) => cluster::raise_level(args).await,
         ClientCommand::Cluster(ClusterCommand::TransferLeader(args)) => transfer_leader::run(args).await,
+        ClientCommand::Cluster(ClusterCommand::ShortenGracePeriod(args)) => shorten_grace_period::run(args).await,
         ClientCommand::Cluster(ClusterCommand::Remove(args)) => remove::run(args).await,
         ClientCommand::Cluster(ClusterCommand::Backup(args)) => backup::run(args, read_backup).await,
         ClientCommand::Limits(LimitsCommand::Get(args)) => limits::get(args).await,

@@ -5,7 +5,8 @@ use clap::Subcommand;
 use crate::cluster::{self, can_stop, health};
 use crate::{
     access, acquire, backup, check, convert, elect, force_release, get, history, limits, lock, ls, observe, rate_limit,
-    redis, release, remove, renew, secret, session, set_value, top, track, tracked, transfer_leader, watch,
+    redis, release, remove, renew, secret, session, set_value, shorten_grace_period, top, track, tracked,
+    transfer_leader, watch,
 };
 
 /// Help text that describes the environment, signals and exit code of the child command.
@@ -107,6 +108,8 @@ pub enum ClusterCommand {
     TransferLeader(transfer_leader::TransferLeaderArgs),
     /// Print a backup of the limits, settings and members (not the locks), for recovery from a permanent loss of quorum
     Backup(backup::BackupArgs),
+    /// Let a restored cluster grant locks sooner, if no client can still act on a lock of the lost cluster by then
+    ShortenGracePeriod(shorten_grace_period::ShortenGracePeriodArgs),
     /// Remove a node permanently; not needed after a disk failure: just restart the node on a new disk
     Remove(remove::RemoveArgs),
 }

@@ -28,6 +28,7 @@ pub use cluster::restore_check::check_restore;
 pub use integrity::divergence::{DivergenceStats, PeerAgreement};
 pub use leader::bootstrap_command::time_to_counter;
 pub use leasehold_state_machine::{LEVEL_MAX, Limits, REDIS_DATABASE_MAX};
+pub use node::cluster_size::read_cluster_size;
 pub use node::metrics::{DiskUsage, NodeMetrics, WriteTimings};
 pub use node::raise_level::{LevelChange, RaiseLevelError};
 pub use node::status::{ClusterStatus, NodeState, Readiness};

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_platform::net::Dialer;
-use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN, LEVEL_RESTORE, REQUEST_RETENTION_MS};
+use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_RESTORE, REQUEST_RETENTION_MS};
 
 use crate::storage::Storage;
 use crate::storage::backup::Backup;
@@ -27,6 +27,13 @@ pub struct NodeOptions {
     pub peers: BTreeMap<NodeNumber, String>,
     /// Whether to bootstrap a new cluster once all peers report that they are new.
     pub bootstrap: bool,
+    /// If set, a new cluster is restored from this backup. The error describes why the file cannot be used, which
+    /// matters only if this node has to restore.
+    pub bootstrap_from: Option<Result<Backup, String>>,
+    /// Whether a new or restored cluster requires access tokens from its first entry, if this node writes that entry.
+    pub bootstrap_requires_tokens: bool,
+    /// A file with the number of nodes. A node with a higher number is removed once it stops.
+    pub cluster_size_file: Option<PathBuf>,
     /// Whether to join an existing cluster that this node is not yet a member of.
     pub join: bool,
     /// If set, this node bootstraps a cluster on its own to replace a lost one. Has no effect if the data directory
@@ -170,6 +177,15 @@ impl NodeOptions {
                 let problem = format!("needs format level {needed}, but this node supports level {}", self.level_max);
                 return reject(field, problem);
             }
+        }
+        if self.bootstrap_from.is_some() && (!self.bootstrap || self.restore.is_some()) {
+            let problem = "requires --bootstrap, and excludes --restore, --grace-period and --holders-stopped: shorten \
+                           the grace period with `leasehold cluster shorten-grace-period`";
+            return reject("bootstrap-from", problem.into());
+        }
+        if self.bootstrap_requires_tokens && self.level_max < LEVEL_ACCESS {
+            let problem = format!("needs format level {LEVEL_ACCESS}, but level-max is {}", self.level_max);
+            return reject("bootstrap-require-tokens", problem);
         }
         let tuning = &self.tuning;
         if tuning.heartbeat < Duration::from_millis(5) {

@@ -23,7 +23,7 @@ use std::time::Duration;
 use leasehold_cli::args::ENDPOINT_DEFAULT;
 use leasehold_consensus::clock::Clock;
 use leasehold_consensus::storage::Storage;
-use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, RestoreOptions, belongs_to_cluster};
+use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, RestoreOptions, belongs_to_cluster, read_cluster_size};
 use leasehold_frontend::FrontendOptions;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::settings::{self, Secret, display_path};
@@ -127,6 +127,7 @@ impl Settings {
         file.level_max = None;
         // `dev` listens only on loopback, so it needs no TLS.
         (file.secret_file, file.tls_cert, file.tls_key, file.plaintext) = (None, None, None, None);
+        file.bootstrap_require_tokens = None;
         let args = ServeArgs {
             node_id: Some(NodeIdSetting::Number(1)),
             peers: peer.as_ref().map(|peer| format!("1={peer}")),
@@ -204,6 +205,19 @@ impl Settings {
         let advertised: Vec<&String> = file.redis.advertise.iter().chain(&file.redis.sentinel_advertise).collect();
         let security = encryption.resolve(&data_dir, &listen_addresses, &advertised, &mut warnings)?;
         let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &listen_addresses);
+        let bootstrap_requires_tokens = args.bootstrap_require_tokens.or(file.bootstrap_require_tokens) == Some(true);
+        if bootstrap_requires_tokens && security.is_none() {
+            let problem = "requires TLS, as tokens do: set secret-file (generate one with `leasehold secret`)";
+            return Err(ConfigError::new("bootstrap-require-tokens", problem));
+        }
+        let bootstrap_from = args.bootstrap_from.as_deref().map(read_backup);
+        if let Some(Err(problem)) = &bootstrap_from {
+            warnings.push(format!("bootstrap-from: {problem}. This node cannot restore the cluster"));
+        }
+        if let Some(path) = &args.cluster_size_file {
+            let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
+            read_cluster_size(path).map_err(invalid)?;
+        }
         let node = NodeOptions {
             node_id,
             data_dir,
@@ -212,6 +226,9 @@ impl Settings {
             client_address: advertise.unwrap_or_default(),
             peers,
             bootstrap: args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone),
+            bootstrap_from,
+            bootstrap_requires_tokens,
+            cluster_size_file: args.cluster_size_file,
             join: args.join.or(file.join).unwrap_or_default(),
             restore,
             level_max: args.level_max.or(file.level_max).unwrap_or(LEVEL_MAX),
@@ -266,6 +283,11 @@ impl Settings {
     }
 }
 
+fn read_backup(path: &Path) -> Result<Backup, String> {
+    let backup = settings::read_text(path).and_then(|text| Backup::parse(&text).map_err(|error| error.to_string()));
+    backup.map_err(|problem| format!("{}: {problem}", display_path(path)))
+}
+
 /// Returns the restore options, or `None` if no restore is requested.
 fn restore_options(
     restore: Option<&Path>,
@@ -273,23 +295,17 @@ fn restore_options(
     data_dir: &Path,
     warnings: &mut Vec<String>,
 ) -> Result<Option<RestoreOptions>, ConfigError> {
-    let read = |path: &Path| {
-        let text = settings::read_text(path)?;
-        Backup::parse(&text).map_err(|error| error.to_string())
-    };
-    let backup = match restore.map(|path| (path, read(path))) {
+    let backup = match restore.map(read_backup) {
         None => None,
-        Some((_, Ok(backup))) => Some(backup),
+        Some(Ok(backup)) => Some(backup),
         // The service manager restarts the node with the same command line, and the backup file may have been deleted
         // by then.
-        Some((path, Err(problem))) if belongs_to_cluster(data_dir) => {
+        Some(Err(problem)) if belongs_to_cluster(data_dir) => {
             let consequence = "The data directory already belongs to a cluster, so nothing is restored";
-            warnings.push(format!("restore: {}: {problem}. {consequence}", display_path(path)));
+            warnings.push(format!("restore: {problem}. {consequence}"));
             return Ok(None);
         }
-        Some((path, Err(problem))) => {
-            return Err(ConfigError::new("restore", format!("{}: {problem}", display_path(path))));
-        }
+        Some(Err(problem)) => return Err(ConfigError::new("restore", problem)),
     };
     Ok((backup.is_some() || grace_period.is_some()).then_some(RestoreOptions { backup, grace_period }))
 }

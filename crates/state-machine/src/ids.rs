@@ -117,6 +117,12 @@ impl ClusterId {
         Self((random >> 32).max(1) << 32)
     }
 
+    /// Returns whether this id comes from [`Self::for_restore`].
+    #[must_use]
+    pub fn is_restored(self) -> bool {
+        self.0.trailing_zeros() >= 32
+    }
+
     /// Returns the number that the APIs add to a log index to form a revision (M63). It is random for a restored
     /// cluster, and otherwise 0. It is below 2^52, so JavaScript represents revisions exactly.
     ///
@@ -124,7 +130,7 @@ impl ClusterId {
     /// cluster that an earlier build restored.
     #[must_use]
     pub fn revision_offset(self) -> u64 {
-        if self.0.trailing_zeros() >= 32 { (1 << 51) | (self.0 >> (128 - 51)) as u64 } else { 0 }
+        if self.is_restored() { (1 << 51) | (self.0 >> (128 - 51)) as u64 } else { 0 }
     }
 }
 

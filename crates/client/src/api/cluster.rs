@@ -10,8 +10,8 @@ use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::{
     BackupRequest, ChangeSettingRequest, ChangeSettingResponse, GetLimitsRequest, GetLimitsResponse, LimitChange,
     ListRedisMovesRequest, ListRedisMovesResponse, ListSettingsRequest, RaiseLevelRequest, RaiseLevelResponse,
-    RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse, SetRedisMoveRequest, Setting, StatusRequest,
-    StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
+    RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse, SetRedisMoveRequest, Setting, ShortenGracePeriodRequest,
+    StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
 use tonic::Code;
 
@@ -110,6 +110,14 @@ pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
         client.max_decoding_message_size(BACKUP_BYTES_MAX).backup(BackupRequest {}).await
     });
     call.await.map(|backup| backup.text)
+}
+
+/// Shortens the grace period of a restored cluster to `length`, counted from the restore, and returns how much of it
+/// remains. It must still outlast the leases of the lost cluster. Older nodes do not support this call.
+pub async fn shorten_grace_period(options: &ClientOptions, length: Duration) -> Result<Duration, Error> {
+    let request = ShortenGracePeriodRequest { length_ms: Some(length.as_millis().try_into().unwrap_or(u64::MAX)) };
+    let call = |mut node: ClusterClient| async move { node.shorten_grace_period(request).await };
+    Ok(Duration::from_millis(call_cluster_service(options, CallKind::Idempotent, call).await?.remaining_ms))
 }
 
 /// Returns the limits of a namespace and their current usage. Without a namespace, returns the limits shared by all

@@ -12,13 +12,14 @@ use leasehold_cli::output::{self, Format};
 use leasehold_client::clock::Clock;
 use serde::Serialize;
 
+use super::endpoints::EndpointCheck;
 use super::health::{POLL_INTERVAL, explain_outage};
 
-pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it; 69 if the cluster is \
-     unreachable or has no quorum; 65 if the node is unknown or a token is required.\n\nWith --wait, concurrent \
-     commands take turns through the lock \"stopping\" in the namespace \"leasehold\": stop the node within 15s. The \
-     wait fails at once in a cluster of fewer than three nodes, and after 20s in which there is no quorum or all \
-     remaining nodes are waiting to stop.";
+pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it, or the other nodes do \
+     not respond at their addresses in --endpoints; 69 if the cluster is unreachable or has no quorum; 65 if the node \
+     is unknown or a token is required.\n\nWith --wait, concurrent commands take turns through the lock \"stopping\" \
+     in the namespace \"leasehold\": stop the node within 15s. The wait fails at once in a cluster of fewer than \
+     three nodes, and after 20s in which there is no quorum or all remaining nodes are waiting to stop.";
 
 /// How long to keep waiting while there is no quorum or all nodes are stopping. This is long enough for an election to
 /// finish, and for the stop queue entries of restarted nodes to expire.
@@ -52,15 +53,27 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     let (wait, clock) = (args.wait.unwrap_or_default(), Clock::system());
     let mut check = StopCheck::new(options.clone(), args.node, !wait.is_zero());
     let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
+    // Trying the addresses can take seconds, so it must not follow an approval.
+    let mut endpoints = EndpointCheck::run(&options).await;
     let (verdict, reason) = loop {
-        let (verdict, reason) = match Box::pin(check.run()).await {
-            Ok(checked) => checked,
-            Err(error) => (Verdict::Unavailable, format!("unavailable: {}", explain_outage(&options, error).await?)),
+        let (verdict, reason) = match args.node.filter(|node| endpoints.depends_on(*node)) {
+            Some(node) => {
+                let problems = endpoints.problems.join("; ");
+                (Verdict::NeededForQuorum, format!("node {node} cannot stop, as clients reach no other: {problems}"))
+            }
+            None => match Box::pin(check.run()).await {
+                Ok(checked) => checked,
+                Err(error) => {
+                    (Verdict::Unavailable, format!("unavailable: {}", explain_outage(&options, error).await?))
+                }
+            },
         };
         let now = clock.now();
-        let is_stalled = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable);
+        let is_stalled = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable | Verdict::ClusterTooSmall);
         stalled_since = is_stalled.then(|| stalled_since.unwrap_or(now));
-        if matches!(verdict, Verdict::Safe | Verdict::ClusterTooSmall)
+        // If the cluster has shrunk during the wait, this node may be the next to be removed.
+        if verdict == Verdict::Safe
+            || verdict == Verdict::ClusterTooSmall && printed.is_empty()
             || stalled_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT)
         {
             break (verdict, reason);
@@ -76,7 +89,14 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
             printed = reason;
         }
         tokio::time::sleep(POLL_INTERVAL).await;
+        if args.node.is_some_and(|node| endpoints.depends_on(node)) {
+            endpoints = EndpointCheck::run(&options).await;
+        }
     };
+    endpoints.print_unknown_addresses();
+    for problem in endpoints.problems.iter().filter(|problem| !reason.contains(*problem)) {
+        output::print_notice(&format!("leasehold: {problem}"));
+    }
     if let Some(rejection) = &check.queue_rejection {
         output::print_notice(&format!("leasehold: cannot check whether other nodes are about to stop: {rejection}"));
     }

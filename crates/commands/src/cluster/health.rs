@@ -5,14 +5,17 @@ use std::time::Duration;
 use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
 use leasehold_cli::connectivity;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::health::{CheckError, HealthReport, fetch_status};
+use leasehold_cli::health::{CheckError, EXIT_TEMPFAIL, HealthReport, fetch_status};
 use leasehold_cli::output::{self, Format};
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
 
+use super::endpoints::EndpointCheck;
+
 pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, and after the stated number of failures; \
-     75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, or a link is \
-     broken; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required.";
+     75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, a link is \
+     broken, or a node does not respond at its address in --endpoints; 69 if the cluster is unreachable or does not \
+     serve requests; 65 if a token is required.";
 
 /// How often `--wait` checks the cluster.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -31,16 +34,26 @@ pub struct HealthArgs {
 pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
     let (options, clock) = (args.connection.client_options(), Clock::system());
     let start = clock.now();
-    let report = loop {
-        let report = match fetch_status(&options).await {
+    let (report, endpoints) = loop {
+        let mut report = match fetch_status(&options).await {
             Ok(status) => HealthReport::from_status(&status),
             Err(error) => HealthReport::unavailable(explain_outage(&options, error).await?),
         };
+        let endpoints = if report.exit == Exit::Unavailable {
+            EndpointCheck::default()
+        } else {
+            EndpointCheck::run(&options).await
+        };
+        if !endpoints.problems.is_empty() {
+            let reason = format!("{}; {}", endpoints.problems.join("; "), report.reason);
+            report = HealthReport { health: "degraded", reason, exit: EXIT_TEMPFAIL };
+        }
         if report.exit == Exit::Ok || clock.now().since(start) >= args.wait.unwrap_or_default() {
-            break report;
+            break (report, endpoints);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
+    endpoints.print_unknown_addresses();
     match args.output.output {
         Format::Json => output::print_json(&report)?,
         Format::Table => output::print_output(&format!("{}: {}", report.health, report.reason)),

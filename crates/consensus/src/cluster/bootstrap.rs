@@ -11,7 +11,7 @@ use std::time::Duration;
 use leasehold_failpoints::failpoint;
 use leasehold_platform::net::{host_of, is_loopback};
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::LEVEL_MIN;
+use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_MIN};
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +35,10 @@ const ROUNDS_PER_LOG_LINE: u32 = 50;
 /// How long a node that lists only itself waits before it bootstraps, in case an existing cluster still has it as a
 /// member. That cluster's leader would send several heartbeats within this time.
 const SINGLE_NODE_BOOTSTRAP_DELAY: Duration = Duration::from_secs(2);
+
+/// Follows the evidence that a data directory is all that remains of a cluster.
+pub(super) const LOST_CLUSTER_ADVICE: &str = "that cluster is lost. See \"Restore the cluster\" in docs/runbook.md. To \
+     continue without this node's data, move its data directory aside (on Kubernetes, delete its volume claim and its pod)";
 
 pub(crate) struct Bootstrap {
     pub(crate) raft: Raft,
@@ -192,14 +196,17 @@ impl Bootstrap {
                 "node {} is restoring the cluster; this node will join it",
                 format_node_numbers(&restoring_nodes)
             )),
-            0 if own.node_id.is_joined() => {
-                let reason = "no reachable node in --peers belongs to a cluster";
-                BootstrapStep::Joining(if unreachable.is_empty() {
-                    reason.to_owned()
-                } else {
-                    format!("{reason}; unreachable: {}", unreachable.join("; "))
-                })
+            0 if own.node_id.is_joined() && !unreachable.is_empty() => BootstrapStep::Joining(format!(
+                "no reachable node in --peers belongs to a cluster; unreachable: {}",
+                unreachable.join("; ")
+            )),
+            0 if own.node_id.is_joined() && (own.cluster.is_some() || self.options.restore.is_some()) => {
+                BootstrapStep::Joining(format!(
+                    "this node began to join a cluster, but all other nodes in --peers are new, so {LOST_CLUSTER_ADVICE}"
+                ))
             }
+            // This includes a node that was about to join a cluster that is gone. No leader has contacted it, so it is
+            // as new as the others.
             0 => self.try_bootstrap(responses, &unreachable).await,
             // Wait until a leader confirms the membership, or the peers report that this data directory was replaced
             // (`cluster::removal_watch`). The node must not rejoin, because its replacement may only be temporarily
@@ -237,6 +244,13 @@ impl Bootstrap {
             if waited < SINGLE_NODE_BOOTSTRAP_DELAY && !is_loopback(&self.options.peer_address) {
                 return BootstrapStep::Waiting("checking whether an existing cluster has this node as a member".into());
             }
+        }
+        if let Some(backup) = &self.options.bootstrap_from {
+            return self.bootstrap_from(backup).await;
+        }
+        let is_too_old = |(_, peer): &(_, &pb::IdentifyResponse)| peer.level_max < LEVEL_ACCESS;
+        if let Some((node, _)) = responses.iter().find(is_too_old).filter(|_| self.options.bootstrap_requires_tokens) {
+            return BootstrapStep::Blocked(format!("node {node} is too old to require access tokens: upgrade it"));
         }
         if let Err(error) = self.check_clocks().await {
             return BootstrapStep::Blocked(error.to_string());
@@ -305,7 +319,7 @@ impl Bootstrap {
     /// Initializes the Raft group with this node and the peers in `responses`.
     pub(super) async fn initialize(&self, responses: PeerResponses) -> BootstrapStep {
         let own = self.identity.get();
-        let is_restore = self.options.restore.is_some();
+        let is_restore = self.options.restore.is_some() || self.options.bootstrap_from.is_some();
         let new_cluster = self.identity.pending_cluster().unwrap_or_else(identity::new_cluster_id);
         let cluster = match self.identity.record_cluster(new_cluster) {
             Ok(cluster) => cluster,

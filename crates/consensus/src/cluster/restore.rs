@@ -1,21 +1,22 @@
 //! Restores a lost cluster on a single node, which the other nodes then join (RULES.md, M84).
 //!
 //! The node queries its peers first. This prevents it from replacing a cluster that is still running, and ensures that
-//! only one node restores if several were started with a restore.
+//! only one node restores if several were started with a restore. With `restore`, peers that do not respond are
+//! ignored. With `bootstrap-from`, which all nodes may have, a restore has the conditions of a bootstrap.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::{ClusterId, StateMachine};
+use leasehold_state_machine::{ClusterId, LEVEL_RESTORE, StateMachine};
 
-use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, PeerResponses};
+use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, LOST_CLUSTER_ADVICE, PeerResponses};
 use crate::options::RestoreOptions;
 use crate::storage::backup::Backup;
 use crate::storage::identity::IdentityFile;
 use crate::transport::Transport;
-use crate::types::{NodeNumber, RaftId, StartError};
+use crate::types::{NodeNumber, RaftId, StartError, StopReason};
 
 /// A running node that an operator must stop before the restore can proceed.
 #[derive(Debug, thiserror::Error)]
@@ -137,14 +138,39 @@ impl Bootstrap {
                 "node {first} is restoring the cluster; this node will join it"
             )));
         }
-        if let Some(backup) = &restore.backup
+        Some(self.restore_alone(restore.backup.as_ref()).await)
+    }
+
+    /// Restores the cluster instead of bootstrapping it. This node has the lowest number, and all peers are new.
+    pub(super) async fn bootstrap_from(&self, backup: &Result<Backup, String>) -> BootstrapStep {
+        if self.identity.get().cluster.is_some_and(|cluster| !cluster.is_restored()) {
+            return BootstrapStep::Blocked(format!(
+                "this node began to form a cluster, but all other nodes in --peers are new, so {LOST_CLUSTER_ADVICE}"
+            ));
+        }
+        let problem = match backup {
+            Ok(backup) if backup.level.max(LEVEL_RESTORE) <= self.options.level_max => {
+                return self.restore_alone(Some(backup)).await;
+            }
+            Ok(backup) => format!("the backup has format level {}: use a build that supports it", backup.level),
+            Err(problem) => problem.clone(),
+        };
+        // The file is read at startup, so a service manager retries by restarting the node.
+        BootstrapStep::Rejected(StopReason::Fatal(format!("bootstrap-from: {problem}")))
+    }
+
+    async fn restore_alone(&self, backup: Option<&Backup>) -> BootstrapStep {
+        if let Some(backup) = backup
             && let Some(blocker) = find_running_old_member(backup, &self.transport).await
         {
-            return Some(BootstrapStep::Blocked(blocker.to_string()));
+            return BootstrapStep::Blocked(blocker.to_string());
         }
-        Some(match self.check_clocks().await {
-            Ok(()) => self.initialize(PeerResponses::new()).await,
-            Err(error) => BootstrapStep::Blocked(error.to_string()),
-        })
+        if let Err(error) = self.check_clocks().await {
+            return BootstrapStep::Blocked(error.to_string());
+        }
+        if self.identity.pending_cluster().is_none() {
+            self.identity.begin_bootstrap();
+        }
+        self.initialize(PeerResponses::new()).await
     }
 }

@@ -98,7 +98,7 @@ async fn describe_blockers(backup: &Backup, options: &NodeOptions, transport: &T
         ),
         other @ RestoreBlocker::OtherCluster { .. } => other.to_string(),
     });
-    let bootstrap_command = BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm);
+    let bootstrap_command = BootstrapCommand::new(options);
     let clock_error = bootstrap_command.initial_counter(clocks.median_time()).err();
     blocker.into_iter().chain(clock_error.map(|clock_error| clock_error.to_string())).collect()
 }

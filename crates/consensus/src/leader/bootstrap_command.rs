@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ClusterId, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, Limits, Operation, RAISED_COUNTER_MAX,
-    RestoreCluster, Setting,
+    BootstrapCluster, ChangeAccess, ClusterId, Command, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, Limits, Operation,
+    Principal, RAISED_COUNTER_MAX, RestoreCluster, Setting,
 };
 
 use crate::apply::published::PublishedState;
-use crate::options::RestoreOptions;
+use crate::options::{NodeOptions, RestoreOptions};
 use crate::storage::backup::Backup;
 use crate::transport::peer_clocks::PeerClocks;
 use crate::types::clock::EARLIEST_VALID_TIME;
@@ -48,15 +48,44 @@ pub(crate) enum ClockBehindError {
 }
 
 /// Builds the bootstrap or restore command, in case this node has to propose it.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct BootstrapCommand {
     restore: Option<Arc<RestoreOptions>>,
+    /// Whether `restore` comes from `bootstrap-from`. It then applies only if a node has begun to restore, and not to a
+    /// cluster that a node without that setting has formed.
+    is_restore_optional: bool,
+    /// Why the backup of `bootstrap-from` cannot be used.
+    backup_problem: Option<String>,
+    requires_tokens: bool,
     drift_max_ppm: u32,
 }
 
 impl BootstrapCommand {
-    pub(crate) fn new(restore: Option<RestoreOptions>, drift_max_ppm: u32) -> Self {
-        Self { restore: restore.map(Arc::new), drift_max_ppm }
+    pub(crate) fn new(options: &NodeOptions) -> Self {
+        let from_backup = |backup| RestoreOptions { backup: Some(backup), grace_period: None };
+        let backup = options.bootstrap_from.clone();
+        Self {
+            backup_problem: backup.clone().and_then(Result::err),
+            restore: options.restore.clone().or(backup.and_then(Result::ok).map(from_backup)).map(Arc::new),
+            is_restore_optional: options.bootstrap_from.is_some(),
+            requires_tokens: options.bootstrap_requires_tokens,
+            drift_max_ppm: options.tuning.drift_max_ppm,
+        }
+    }
+
+    /// Returns the commands of the cluster's first entry. `level` is the highest format level that all initial members
+    /// support.
+    pub(crate) fn build(&self, cluster: ClusterId, unix: Duration, level: u32) -> Result<Vec<Command>, String> {
+        if let Some(problem) = self.backup_problem.as_ref().filter(|_| cluster.is_restored()) {
+            return Err(format!("bootstrap-from: {problem}. Correct that, and restart this node"));
+        }
+        let mut commands =
+            vec![Command::new(self.build_operation(cluster, unix, level).map_err(|error| error.to_string())?)];
+        if self.requires_tokens {
+            let require = Command::new(Operation::ChangeAccess(ChangeAccess::RequireToken { enabled: true }));
+            commands.push(Command { principal: Some(Principal::ClusterSecret.to_text()), ..require });
+        }
+        Ok(commands)
     }
 
     /// Returns the first token and lease number of a cluster that is bootstrapped at Unix time `unix`.
@@ -72,16 +101,9 @@ impl BootstrapCommand {
         Ok(start.max(backup.next_number.saturating_add(time_to_counter(elapsed + BACKUP_TIME_RESOLUTION))))
     }
 
-    /// Returns the operation that bootstraps or restores the cluster. `level` is the highest format level that all
-    /// initial members support.
-    pub(crate) fn build_operation(
-        &self,
-        cluster: ClusterId,
-        unix: Duration,
-        level: u32,
-    ) -> Result<Operation, ClockBehindError> {
+    fn build_operation(&self, cluster: ClusterId, unix: Duration, level: u32) -> Result<Operation, ClockBehindError> {
         let counter_start = self.initial_counter(unix)?;
-        let Some(restore) = &self.restore else {
+        let Some(restore) = self.restore.as_ref().filter(|_| !self.is_restore_optional || cluster.is_restored()) else {
             return Ok(Operation::Bootstrap(BootstrapCluster {
                 cluster,
                 counter_start,
@@ -201,7 +223,7 @@ mod tests {
             (EARLIEST_VALID_TIME.as_secs() + 100, (EARLIEST_VALID_TIME.as_secs() + 5_000) << 20);
         let backup = Backup { created_at_s, next_number, ..sample_backup() };
         let restore = RestoreOptions { backup: Some(backup), grace_period: None };
-        let command = BootstrapCommand { restore: Some(Arc::new(restore)), drift_max_ppm: 1_000 };
+        let command = BootstrapCommand { restore: Some(Arc::new(restore)), drift_max_ppm: 1_000, ..Default::default() };
         let at = |second| command.initial_counter(Duration::from_secs(second));
         assert_eq!(at(created_at_s), Ok(next_number + (1 << 20)));
         assert_eq!(at(created_at_s + 9), Ok(next_number + (10 << 20)));
@@ -226,7 +248,8 @@ mod tests {
     #[test]
     fn pattern_states_are_restored_only_by_nodes_that_support_them() {
         let backup = Backup { pattern_states: vec![Default::default()], ..sample_backup() };
-        let command = BootstrapCommand::new(Some(RestoreOptions { backup: Some(backup), grace_period: None }), 0);
+        let restore = Some(Arc::new(RestoreOptions { backup: Some(backup), grace_period: None }));
+        let command = BootstrapCommand { restore, ..Default::default() };
         let required_level =
             |level| command.build_operation(ClusterId(5), EARLIEST_VALID_TIME, level).unwrap().required_level();
         assert_eq!([5, 6].map(required_level), [3, LEVEL_PATTERN_STATES]);

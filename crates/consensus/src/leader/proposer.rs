@@ -18,7 +18,7 @@ use bytes::Bytes;
 use counters::{CounterRaiser, TokenRaiser};
 use in_flight::{EntryInFlight, InFlightCounts};
 use leasehold_failpoints::failpoint;
-use leasehold_state_machine::{Command, LeaderStamp, LogTime, codec};
+use leasehold_state_machine::{LeaderStamp, LogTime, codec};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use pacing::Pacer;
@@ -294,19 +294,19 @@ impl Proposer {
         self.time_until_tick().is_some_and(|wait| wait.is_zero())
     }
 
-    /// Encodes the bootstrap command. Returns `None` if the cluster cannot be bootstrapped yet.
-    fn encode_bootstrap(&mut self) -> Option<Bytes> {
+    /// Encodes the commands of the first entry. Returns `None` if the cluster cannot be bootstrapped yet.
+    fn encode_bootstrap(&mut self) -> Option<Vec<Bytes>> {
         let cluster = self.identity.get().cluster?;
         let unix = self.leadership.network.transport.peer_clocks.median_time();
-        let operation = match self.bootstrap_command.build_operation(cluster, unix, self.bootstrap_level()) {
-            Ok(operation) => operation,
+        let commands = match self.bootstrap_command.build(cluster, unix, self.bootstrap_level()) {
+            Ok(commands) => commands,
             Err(error) => {
                 tracing::warn!("bootstrap postponed: {error}");
                 self.bootstrap_not_before = self.published.clock.monotonic() + CLOCK_RETRY_INTERVAL;
                 return None;
             }
         };
-        Some(codec::encode_command(&Command::new(operation)))
+        Some(commands.iter().map(codec::encode_command).collect())
     }
 
     /// Returns the highest format level that all initial members support.
@@ -332,7 +332,7 @@ impl Proposer {
         let ProposalBatch { mut commands, mut replies, is_expensive } = match bootstrap {
             Some(bootstrap) => {
                 self.bootstrap_leader = self.leader_stamp;
-                ProposalBatch { commands: vec![bootstrap], ..ProposalBatch::default() }
+                ProposalBatch { commands: bootstrap, ..ProposalBatch::default() }
             }
             None if needs_bootstrap && self.pending.is_empty() => return Ok(false),
             // Commands that precede the bootstrap command are rejected when they are applied.

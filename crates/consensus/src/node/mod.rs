@@ -1,6 +1,7 @@
 //! The `Node` handle that the APIs use. This layer assembles the other layers, runs their tasks, and serves peer
 //! requests.
 
+pub(crate) mod cluster_size;
 mod disk;
 mod exited_members;
 mod health;
@@ -378,8 +379,8 @@ impl RaftInstance {
         let left_ms = self.published.state.read().grace_period_left_ms()?;
         let missing = grace_period::missing_voters(&self.raft, &self.transport.address_book);
         let shorten_hint = if left_ms > 0 {
-            ". If no client still holds locks from the lost cluster, restart one node with --holders-stopped, or with \
-             a shorter --grace-period"
+            ". If no client still holds locks from the lost cluster, run `leasehold cluster shorten-grace-period \
+             0s`, or pass their longest TTL"
         } else {
             ""
         };

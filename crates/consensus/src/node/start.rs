@@ -123,7 +123,7 @@ impl Node {
             membership_state: Arc::new(Mutex::new(membership_state)),
             no_quorum_reason: Arc::default(),
             known_leader: KnownLeader::default(),
-            bootstrap_command: BootstrapCommand::new(options.restore.clone(), options.tuning.drift_max_ppm),
+            bootstrap_command: BootstrapCommand::new(&options),
             peer_listener: PeerListener::default(),
             query_handler: QueryHandler::default(),
             shutdown: CancellationToken::new(),
@@ -136,6 +136,7 @@ impl Node {
         instance.spawn_tasks();
         let node = Self { instance };
         node.spawn_grace_period_task();
+        node.spawn_cluster_size_task();
         Ok(node)
     }
 }

@@ -110,7 +110,8 @@ impl Node {
         checked.map_err(|reason| self.instance.denial_error(principal, &operation, reason))
     }
 
-    async fn wait_for_catch_up(&self, deadline: Instant) -> Result<(), SubmitError> {
+    /// A read barrier that precedes a submission.
+    pub async fn wait_for_catch_up(&self, deadline: Instant) -> Result<(), SubmitError> {
         self.read_barrier(deadline).await.map(drop).map_err(|error| match error {
             ReadError::NoLeader { retry_after, reason } => SubmitError::NoLeader { retry_after, reason },
             ReadError::NotReady { reason } => SubmitError::NotReady { reason },

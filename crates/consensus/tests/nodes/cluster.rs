@@ -72,6 +72,8 @@ pub(crate) struct Cluster {
     pub(crate) allow_join: bool,
     /// Restore options, by node.
     pub(crate) restore_options: BTreeMap<u64, RestoreOptions>,
+    /// Changes the options of the nodes that are started from now on.
+    pub(crate) configure: Box<dyn Fn(&mut NodeOptions) + Send + Sync>,
     /// Shared by all nodes.
     pub(crate) observer: Arc<Observer>,
     clock_skews_s: BTreeMap<u64, Arc<AtomicI64>>,
@@ -110,11 +112,16 @@ impl Cluster {
     /// Creates a cluster of stopped nodes with assigned ports and empty data directories.
     pub(crate) async fn new_stopped(size: u64) -> Self {
         let mut cluster = Self::start(size, Tuning::default()).await;
-        for id in 1..=size {
-            cluster.stop(id).await;
-            cluster.replace_data_dir(id);
-        }
+        cluster.wipe(1..=size).await;
         cluster
+    }
+
+    /// Stops these nodes, and gives them empty data directories.
+    pub(crate) async fn wipe(&mut self, ids: impl IntoIterator<Item = u64>) {
+        for id in ids {
+            self.stop(id).await;
+            self.replace_data_dir(id);
+        }
     }
 
     /// Starts a cluster with a one-way latency of `delay` between nodes.
@@ -152,6 +159,7 @@ impl Cluster {
             tuning,
             allow_join: false,
             restore_options,
+            configure: Box::new(|_| {}),
             observer: Arc::default(),
             clock_skews_s,
             disks,
@@ -235,7 +243,7 @@ impl Cluster {
             self.wait_for_dir_unlock(id).await;
         }
         let clock = SkewedClock { base, skew_s: Arc::clone(self.clock_skews_s.entry(id).or_default()) };
-        let options = NodeOptions {
+        let mut options = NodeOptions {
             node_id: id,
             data_dir: self.data_dir(id),
             peer_address: self.peers[&id].clone(),
@@ -245,12 +253,16 @@ impl Cluster {
             join: self.allow_join,
             restore: self.restore_options.get(&id).cloned(),
             level_max: self.level_max.get(&id).copied().unwrap_or(LEVEL_MAX),
+            bootstrap_from: None,
+            bootstrap_requires_tokens: false,
+            cluster_size_file: None,
             leader_priority: 0,
             tuning: self.tuning.clone(),
             clock: Clock::new(Arc::new(clock)),
             storage: self.disks.storage_for(id),
             dialer: Dialer::tcp(),
         };
+        (self.configure)(&mut options);
         let node = Node::start(options, listener, self.observer.clone()).await?;
         self.nodes.insert(id, node);
         Ok(())

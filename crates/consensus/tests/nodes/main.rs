@@ -12,6 +12,7 @@ mod leadership_transfer;
 mod levels;
 mod membership;
 mod memory;
+mod orchestrated;
 mod outages;
 mod peers;
 mod reads;

@@ -17,7 +17,7 @@ fn restore_options(backup: &Backup, grace_period: Option<Duration>) -> RestoreOp
     RestoreOptions { backup: Some(backup.clone()), grace_period }
 }
 
-async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
+pub(crate) async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
     let deadline = deadline_after(TIMEOUT);
     // The first leader serves reads shortly before it has bootstrapped the cluster.
     let bootstrapped = async {
@@ -107,7 +107,7 @@ async fn restart_with_shorter_grace_period_resumes_grants() {
     for id in 1..=3 {
         cluster.restart(id).await;
     }
-    cluster.wait_for_unready_reason(1, "restart one node with --holders-stopped").await;
+    cluster.wait_for_unready_reason(1, "shorten-grace-period 0s").await;
     cluster.wait_for_unready_reason(2, "starts granting locks in 25 h").await;
     cluster.stop(2).await;
     cluster.restore_options.insert(2, RestoreOptions { backup: None, grace_period: Some(Duration::ZERO) });

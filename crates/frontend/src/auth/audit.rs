@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_consensus::AUDIT_TARGET;
 use leasehold_consensus::clock::Clock;
 use leasehold_state_machine::{
-    ChangeAccess, ChangeLimits, ChangeSetting, ForceRelease, LimitChange, RedisMove, Setting,
+    ChangeAccess, ChangeLimits, ChangeSetting, ForceRelease, ForeignGrant, LimitChange, RedisMove, Setting,
 };
 use parking_lot::Mutex;
 use tracing::field::display;
@@ -25,6 +25,14 @@ const TEXT_BYTES_MAX: usize = 512;
 #[derive(Debug)]
 pub(crate) enum AuditAction {
     ForceRelease(ForceRelease),
+    /// Any other call that ends, converts or shortens the lock of another principal.
+    OverrideOwner {
+        call: &'static str,
+        grant: ForeignGrant,
+    },
+    ShortenGracePeriod {
+        length_ms: u64,
+    },
     /// The target level, or `None` for the highest level that all members support.
     RaiseLevel(Option<u32>),
     RemoveNode(u64),
@@ -70,6 +78,15 @@ impl AuditGuard {
         result
     }
 
+    /// Like `finish`, but a call without an effect counts as a failure, because it can be repeated without end.
+    pub(crate) fn finish_override(mut self, has_effect: CallResult<bool>) {
+        if matches!(has_effect, Ok(false)) {
+            self.is_finished = true;
+            return self.write_failure("no_effect", "the lock is unchanged", false);
+        }
+        let _logged = self.finish(has_effect, |_| "done");
+    }
+
     /// Logs a failure. Any client can cause failures, so they are rate-limited. The exception is an admin's failure
     /// other than a denial, which is always logged because the action may have been applied.
     fn write_failure(&self, result: &str, why: &str, is_denied: bool) {
@@ -93,6 +110,13 @@ impl AuditGuard {
                 let (act, lock, token, reason) =
                     ("force_release", truncate_if_failed(name), token.0, truncate_if_failed(reason));
                 info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, lock, token, reason, result, why, left_out);
+            }
+            AuditAction::OverrideOwner { call, grant: ForeignGrant { owner, namespace, lock, token } } => {
+                let (act, token) = ("override_owner", token.0);
+                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, call, owner, namespace, lock, token, result, why, left_out);
+            }
+            AuditAction::ShortenGracePeriod { length_ms } => {
+                info!(target: AUDIT_TARGET, act = "shorten_grace_period", api, door = api, peer, caller, length_ms, result, why, left_out);
             }
             AuditAction::RaiseLevel(level) => {
                 info!(target: AUDIT_TARGET, act = "raise_level", api, door = api, peer, caller, level, result, why, left_out);

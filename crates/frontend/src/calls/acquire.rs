@@ -12,6 +12,7 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use leasehold_consensus::SubmitError;
 use leasehold_failpoints::failpoint;
 use leasehold_proto::v1;
@@ -84,7 +85,11 @@ pub(crate) struct ValidatedAcquire {
 impl ValidatedAcquire {
     /// Returns whether the response follows directly from the outcome of one command, with no further steps.
     pub(crate) fn is_single_command(&self) -> bool {
-        self.acquire.wait == WaitMode::Try && !self.appears_held && self.is_admitted
+        self.acquire.wait == WaitMode::Try && !self.appears_held && self.is_admitted && !self.is_conversion()
+    }
+
+    fn is_conversion(&self) -> bool {
+        matches!(self.acquire.lease, LeaseRequest::Convert { .. })
     }
 }
 
@@ -145,7 +150,36 @@ impl CallHandler {
     }
 
     /// Submits a validated acquire and waits for the result.
-    pub(crate) async fn submit_acquire(
+    pub(crate) fn submit_acquire(
+        &self,
+        validated: ValidatedAcquire,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> impl Future<Output = CallResult<GuardedResponse>> {
+        if validated.is_conversion() {
+            Box::pin(self.run_conversion(validated, time, client)).left_future()
+        } else {
+            self.run_acquire(validated, time, client).right_future()
+        }
+    }
+
+    async fn run_conversion(
+        &self,
+        validated: ValidatedAcquire,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<GuardedResponse> {
+        let operation = Operation::Acquire(validated.acquire.clone());
+        let mut audits = Vec::new();
+        if self.may_override_owner(&client, &operation) {
+            audits = self.begin_override_audits(&client, &operation, time.deadline()).await?;
+        }
+        let converted = self.run_acquire(validated, time, client).await;
+        let label = |response: &GuardedResponse| if response.result_label() == "ok" { "done" } else { "no_effect" };
+        audits.into_iter().fold(converted, |converted, (_, audit)| audit.finish(converted, label))
+    }
+
+    async fn run_acquire(
         &self,
         validated: ValidatedAcquire,
         mut time: CallTiming,
@@ -369,7 +403,7 @@ impl CallHandler {
         let (request, attempt) = (validate::request_id(id)?, validate::attempt(message.attempt));
         self.admit_end(request, &client)?;
         let cancel = Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false });
-        match self.node.submit_as(client.principal, cancel, time.deadline()).await?.into_certain()? {
+        match self.submit_audited(&client, cancel, time.deadline()).await?.into_certain()? {
             Outcome::Cancelled(cancelled) => Ok(convert::cancel_response(cancelled)),
             other => Err(CallError::from_outcome(other, "CancelAcquire")),
         }

@@ -122,7 +122,7 @@ impl CallHandler {
         let targets = ReleaseTargets::new(&locks, &self.node.state());
         let release = Release { namespace: namespace.to_owned(), locks, all_or_nothing, exit_status: 0 };
         let release = Operation::Release(release);
-        let mut submitted = self.node.submit_as(client.sender(), release, time.deadline()).await?;
+        let mut submitted = self.submit_audited(&client, release, time.deadline()).await?;
         if matches!(submitted, SubmitOutcome::Ambiguous(_)) {
             submitted = Box::pin(self.fill_loss_reasons(&targets, Ok(submitted), time)).await?;
         }

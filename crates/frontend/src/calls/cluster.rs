@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_consensus::{ReadError, Readiness, RemoveError, SubmitError};
 use leasehold_platform::random;
 use leasehold_proto::v1;
-use leasehold_state_machine::{Rejection, Role};
+use leasehold_state_machine::{Outcome, Rejection, Role};
 use rand::Rng;
 
 use super::authorization::ALL_NAMESPACES;
@@ -120,6 +120,28 @@ impl CallHandler {
         let backup = self.node.backup(time.deadline()).await?.ok_or(Rejection::NotBootstrapped)?;
         client.check_role(&self.node.state(), Role::Admin, ALL_NAMESPACES)?;
         Ok(v1::BackupResponse { text: backup.to_text() })
+    }
+
+    pub(crate) async fn shorten_grace_period(
+        &self,
+        message: v1::ShortenGracePeriodRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::ShortenGracePeriodResponse> {
+        let length_ms = message.length_ms.ok_or_else(|| CallError::invalid("length_ms", "required"))?;
+        let audit = self.begin_audit(client, AuditAction::ShortenGracePeriod { length_ms });
+        let shortened = async {
+            self.check_secret_if_set(&client)?;
+            let length = Duration::from_millis(length_ms);
+            match self.node.shorten_grace_period(client.principal, length, time.deadline()).await? {
+                Outcome::Done => self.node.wait_for_catch_up(time.deadline()).await?,
+                other => return Err(CallError::from_outcome(other, "ShortenGracePeriod")),
+            }
+            // The period lasts through its last millisecond.
+            let remaining_ms = self.node.state().grace_period_left_ms().unwrap_or(0).saturating_sub(1);
+            Ok(v1::ShortenGracePeriodResponse { remaining_ms })
+        };
+        audit.finish(shortened.await, |_| "done")
     }
 
     pub(crate) async fn remove_node(

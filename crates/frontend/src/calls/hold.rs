@@ -320,7 +320,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<v1::EndHoldResponse> {
         let end = self.validate_end_hold(&message, &client)?;
-        end_hold_response(self.node.submit_as(client.principal, end, time.deadline()).await)
+        end_hold_response(self.submit_audited(&client, end, time.deadline()).await)
     }
 
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {

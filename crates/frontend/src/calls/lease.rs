@@ -106,7 +106,7 @@ impl CallHandler {
         } else {
             Operation::Renew(renew)
         };
-        self.node.submit_as(client.sender(), operation, deadline).await
+        self.submit_audited(&client, operation, deadline).await
     }
 
     /// Submits exact renewals that are conditional on the renewal counts in the local state.
@@ -176,7 +176,7 @@ impl CallHandler {
             self.count_call_on(&state, &client, state.lease_target(lease));
         }
         let close = Operation::CloseLease(CloseLease { lease });
-        let outcome = match self.node.submit_as(client.principal, close, time.deadline()).await? {
+        let outcome = match self.submit_audited(&client, close, time.deadline()).await? {
             // An earlier attempt may have closed the lease. If so, the number of grants that it ended is unknown.
             SubmitOutcome::Ambiguous(Outcome::LeaseClosed(closed)) => {
                 Outcome::LeaseClosed(CloseLeaseOutcome { closed: self.was_lease_closed(lease, time).await?, ..closed })

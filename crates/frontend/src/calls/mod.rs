@@ -35,6 +35,7 @@ mod list_scope;
 mod memory;
 mod node_health;
 mod orphans;
+mod owner_overrides;
 mod pages;
 mod peer_queries;
 mod principal_locks;

@@ -200,7 +200,7 @@ impl CallHandler {
     ) -> CallResult<v1::ReleaseResponse> {
         let (release, pending) = self.validate_release(message, &client)?;
         let release = Operation::Release(release);
-        let mut submitted = self.node.submit_as(client.principal, release, time.deadline()).await;
+        let mut submitted = self.submit_audited(&client, release, time.deadline()).await;
         if PendingRelease::lacks_loss_reason(&submitted) {
             submitted = Box::pin(self.fill_loss_reasons(&pending.targets, submitted, time)).await;
         }

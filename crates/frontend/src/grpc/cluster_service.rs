@@ -37,6 +37,7 @@ impl ClusterService for GrpcHandler {
         get_limits(v1::GetLimitsRequest) -> v1::GetLimitsResponse = get_limits, audit_denial_as "get_limits";
         set_limits(v1::SetLimitsRequest) -> v1::SetLimitsResponse = set_limits;
         remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse = remove_node;
+        shorten_grace_period(v1::ShortenGracePeriodRequest) -> v1::ShortenGracePeriodResponse = shorten_grace_period;
         list_settings(v1::ListSettingsRequest) -> v1::ListSettingsResponse = list_settings, audit_denial_as "list_settings";
         change_setting(v1::ChangeSettingRequest) -> v1::ChangeSettingResponse = change_setting;
         list_redis_moves(v1::ListRedisMovesRequest) -> v1::ListRedisMovesResponse = list_redis_moves, audit_denial_as "list_redis_moves";

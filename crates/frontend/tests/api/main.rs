@@ -20,6 +20,7 @@ mod isolation;
 mod levels;
 mod limits;
 mod lock_metrics;
+mod log_capture;
 mod metrics;
 mod modes;
 mod monitoring;

@@ -14,6 +14,8 @@ mod hold_counts;
 mod ifeq;
 mod keys;
 mod lock_scripts;
+#[path = "../api/log_capture.rs"]
+mod log_capture;
 mod no_leader;
 mod pipelines;
 mod policies;

@@ -1,56 +1,13 @@
 //! Operations that Redis allows but that make a lock unsafe. Each is either rejected, or executed and logged.
 
-use std::io::Write;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
-use parking_lot::Mutex;
 use tracing_subscriber::filter::LevelFilter;
 
+use crate::log_capture::LogCapture;
 use crate::resp::{RespClient, Value, ok, start_and_connect, start_server};
 use crate::server::http_get;
-
-/// Captures the log output of this process.
-#[derive(Clone, Default)]
-struct LogCapture(Arc<Mutex<Vec<u8>>>);
-
-impl Write for LogCapture {
-    fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
-        self.0.lock().extend(bytes);
-        Ok(bytes.len())
-    }
-
-    fn flush(&mut self) -> std::io::Result<()> {
-        Ok(())
-    }
-}
-
-impl LogCapture {
-    /// Installs the global subscriber on first use, and returns the shared capture.
-    fn install() -> Self {
-        static LOG_CAPTURE: OnceLock<LogCapture> = OnceLock::new();
-        LOG_CAPTURE
-            .get_or_init(|| {
-                let log = Self::default();
-                let writer = log.clone();
-                tracing_subscriber::fmt()
-                    .with_max_level(LevelFilter::WARN)
-                    .with_ansi(false)
-                    .with_writer(move || writer.clone())
-                    .init();
-                log
-            })
-            .clone()
-    }
-
-    /// Returns the audit log lines for a lock.
-    fn audit_lines(&self, lock: &str) -> Vec<String> {
-        let text = String::from_utf8_lossy(&self.0.lock()).into_owned();
-        let lock_field = format!("lock=\"{lock}\"");
-        text.lines().filter(|line| line.contains(" audit: ") && line.contains(&lock_field)).map(Into::into).collect()
-    }
-}
 
 #[tokio::test]
 async fn missing_ttl_or_owner_check_is_rejected_by_default() {
@@ -74,7 +31,7 @@ async fn missing_ttl_or_owner_check_is_rejected_by_default() {
 
 #[tokio::test]
 async fn allowed_unsafe_commands_are_executed_counted_and_audited() {
-    let log = LogCapture::install();
+    let log = LogCapture::install(LevelFilter::WARN);
     let passwords =
         vec![RedisPassword { password: "p".into(), user: Some("ann".into()), namespace: Some("ns".into()) }];
     let server = start_server(RedisOptions {
@@ -117,7 +74,7 @@ async fn allowed_unsafe_commands_are_executed_counted_and_audited() {
 
 #[tokio::test]
 async fn cap_policy_sets_ttl_of_locks_without_one() {
-    let log = LogCapture::install();
+    let log = LogCapture::install(LevelFilter::WARN);
     let cap = Duration::from_secs(90);
     let server =
         start_server(RedisOptions { set_without_ttl: SetWithoutTtl::Cap(cap), ..RedisOptions::default() }).await;
@@ -156,7 +113,7 @@ async fn persist_is_rejected_by_default() {
 
 #[tokio::test]
 async fn persist_sets_ttl_from_policy() {
-    let log = LogCapture::install();
+    let log = LogCapture::install(LevelFilter::WARN);
     let start = |set_without_ttl| start_server(RedisOptions { set_without_ttl, ..RedisOptions::default() });
     let server = start(SetWithoutTtl::Allow).await;
     let mut client = RespClient::connect_to(&server).await;

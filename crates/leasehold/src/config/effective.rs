@@ -27,6 +27,8 @@ impl Settings {
         listing.add_all("http-origins", &frontend.http_origins);
         listing.add_all("peers", node.peers.iter().map(|(id, address)| format!("{id}={address}")));
         listing.add("bootstrap", node.bootstrap);
+        listing.add("bootstrap-require-tokens", node.bootstrap_requires_tokens);
+        listing.add_all("cluster-size-file", node.cluster_size_file.as_deref().map(display_path));
         listing.add("join", node.join);
         listing.add("level-max", node.level_max);
         listing.add("leader-priority", node.leader_priority);

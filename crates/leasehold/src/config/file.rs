@@ -36,6 +36,8 @@ pub(super) struct File {
     #[serde(default, deserialize_with = "lenient::boolean")]
     pub(super) bootstrap: Option<bool>,
     #[serde(default, deserialize_with = "lenient::boolean")]
+    pub(super) bootstrap_require_tokens: Option<bool>,
+    #[serde(default, deserialize_with = "lenient::boolean")]
     pub(super) join: Option<bool>,
     #[serde(default, deserialize_with = "lenient::number")]
     pub(super) level_max: Option<u32>,

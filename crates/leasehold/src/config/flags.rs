@@ -72,6 +72,19 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap: Option<bool>,
+    /// Make a new or restored cluster require access tokens from its first entry; no effect on an existing cluster. Set
+    /// it on all nodes. Requires TLS
+    #[arg(long, env = "LEASEHOLD_BOOTSTRAP_REQUIRE_TOKENS", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", value_name = "BOOL", value_parser = BoolishValueParser::new())]
+    pub(super) bootstrap_require_tokens: Option<bool>,
+    /// Restore a new cluster from this `cluster backup` file, once all peers report that they are new; no effect on an
+    /// existing cluster. Unlike --restore, it can be set on all nodes. Requires --bootstrap
+    #[arg(long, env = "LEASEHOLD_BOOTSTRAP_FROM", value_name = "FILE")]
+    pub(super) bootstrap_from: Option<PathBuf>,
+    /// File with the number of nodes, which may change at any time. A node with a higher id and this node's DNS domain
+    /// is removed from the cluster once it stops (default: none)
+    #[arg(long, env = "LEASEHOLD_CLUSTER_SIZE_FILE", value_name = "FILE")]
+    pub(super) cluster_size_file: Option<PathBuf>,
     /// Join an existing cluster as a new member; no effect if this node is already a member. Not needed for a node that
     /// lost its data
     #[arg(long, env = "LEASEHOLD_JOIN", num_args = 0..=1, require_equals = true, default_missing_value = "true",

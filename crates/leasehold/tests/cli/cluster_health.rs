@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::support::{BackgroundProcess, Cluster, eventually, leasehold, run};
+use crate::support::{BackgroundProcess, Cluster, eventually, free_address, leasehold, run};
 
 #[test]
 fn health_and_can_stop_exit_codes_reflect_node_failures() {
@@ -120,4 +120,50 @@ fn single_node_is_healthy_but_cannot_stop_and_both_checks_need_token() {
         let rejected = run(anonymous.env_remove("LEASEHOLD_SECRET_FILE"));
         assert!(rejected.code == 65 && rejected.stderr.contains("--token-file"), "{rejected:?}");
     }
+}
+
+#[test]
+fn address_that_does_not_respond_is_named_if_its_node_is_up() {
+    let mut cluster = Cluster::start_three_nodes();
+    let first = cluster.endpoints.split(',').next().unwrap().to_owned();
+    // Nothing listens there, as behind a firewall.
+    let (blocked, unknown) = (free_address(), free_address());
+    cluster.restart_node(2, &["--advertise", &blocked]);
+    let check = |arguments: &[&str], second: &str| {
+        run(cluster.command(["cluster"]).args(arguments).args(["--endpoints", &format!("{first},{second}")]))
+    };
+    let healthy = check(&["health", "--wait", "30s"], &unknown);
+    assert!(healthy.code == 0 && healthy.stderr.contains(&unknown), "{healthy:?}");
+    for address in [blocked.clone(), blocked.replace("127.0.0.1", "localhost")] {
+        let problem = format!("node 2 is up, but does not respond at {address}");
+        for arguments in [&["health"][..], &["can-stop", "1"]] {
+            let rejected = check(arguments, &address);
+            assert!(rejected.code == 75 && rejected.stdout.contains(&problem), "{rejected:?}");
+        }
+        eventually("node 3 can stop", || {
+            let approved = check(&["can-stop", "3"], &address);
+            approved.code == 0 && approved.stderr.contains(&problem)
+        });
+    }
+}
+
+#[test]
+fn nodes_above_the_cluster_size_are_removed_once_they_stop() {
+    let size = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&size, "3\r\n").unwrap();
+    let cluster = Cluster::start_subset(3, 3, &["--cluster-size-file", size.path().to_str().unwrap()]);
+    assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
+    cluster.run(["cluster", "transfer-leader", "2"]).expect_success();
+    let (token, _) = cluster.acquire("kept");
+    // As in a scale-down to one pod: one of the others stops, and the hook of the last keeps it running.
+    cluster.signal_node(3, Signal::KILL);
+    let endpoints: Vec<_> = cluster.endpoints.split(',').collect();
+    let mut hook = cluster.command(["cluster", "can-stop", "--endpoints", endpoints[1], "--wait", "1h"]);
+    let _hook = BackgroundProcess::start(&mut hook);
+    std::fs::write(&size, "1").unwrap();
+    eventually("only node 1 is left", || {
+        let status = cluster.run(["cluster", "status", "--endpoints", endpoints[0], "-o", "json"]);
+        status.code == 0 && status.json()["nodes"].as_array().unwrap().len() == 1
+    });
+    cluster.run(["check", "kept", &token, "--endpoints", endpoints[0]]).expect_success();
 }

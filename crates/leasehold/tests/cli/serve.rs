@@ -155,6 +155,19 @@ fn invalid_setting_error_names_setting() {
 }
 
 #[test]
+fn bootstrap_settings_that_cannot_work_are_rejected() {
+    let dir = tempfile::tempdir().unwrap();
+    for (flags, expected) in [
+        (&["--bootstrap-require-tokens"][..], "bootstrap-require-tokens: requires TLS"),
+        (&["--bootstrap-from", "backup", "--holders-stopped"], "leasehold cluster shorten-grace-period"),
+        (&["--cluster-size-file", "/dev/null"], "cluster-size-file: /dev/null"),
+    ] {
+        let (code, output) = exit_code_and_stderr(serve_command(dir.path()).args(flags));
+        assert!(code == 64 && output.contains(expected), "{flags:?}: {code}: {output}");
+    }
+}
+
+#[test]
 fn node_becomes_ready_and_exits_cleanly_on_signal() {
     let dir = tempfile::tempdir().unwrap();
     for signal in [Signal::TERM, Signal::INT] {

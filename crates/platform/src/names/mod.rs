@@ -79,16 +79,19 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     AddressCache::default().connect(address, TcpStream::connect).await
 }
 
+/// Returns the socket addresses of `HOST:PORT`.
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    if let Some(address) = parse_ip_literal(address) {
+        return Ok(vec![address]);
+    }
+    let (host, port) = split_host_port(address)?;
+    Ok(SystemResolver.resolve(host.to_owned()).await?.into_iter().map(|ip| (ip, port).into()).collect())
+}
+
 /// Listens on `HOST:PORT`, using the first of the host's addresses that can be bound. On a machine without IPv6, `[::]`
 /// stands for `0.0.0.0`.
 pub async fn bind(address: &str) -> io::Result<TcpListener> {
-    let addresses: Vec<SocketAddr> = match parse_ip_literal(address) {
-        Some(address) => vec![address],
-        None => {
-            let (host, port) = split_host_port(address)?;
-            SystemResolver.resolve(host.to_owned()).await?.into_iter().map(|ip| (ip, port).into()).collect()
-        }
-    };
+    let addresses = resolve(address).await?;
     let listener = match TcpListener::bind(&addresses[..]).await {
         Ok(listener) => listener,
         Err(error) => TcpListener::bind(ipv4_fallback(&addresses, &error).ok_or(error)?).await?,

@@ -2350,6 +2350,16 @@ pub struct TransferLeaderResponse {
     #[prost(uint64, tag = "2")]
     pub leader_before: u64,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShortenGracePeriodRequest {
+    #[prost(uint64, optional, tag = "1")]
+    pub length_ms: ::core::option::Option<u64>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShortenGracePeriodResponse {
+    #[prost(uint64, tag = "1")]
+    pub remaining_ms: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetLimitsRequest {
     #[prost(string, tag = "1")]
@@ -3188,6 +3198,32 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.ClusterService", "Backup"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn shorten_grace_period(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ShortenGracePeriodRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ShortenGracePeriodResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/ShortenGracePeriod",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("leasehold.v1.ClusterService", "ShortenGracePeriod"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_settings(
             &mut self,
             request: impl tonic::IntoRequest<super::ListSettingsRequest>,
@@ -3434,6 +3470,13 @@ pub mod cluster_service_server {
             &self,
             request: tonic::Request<super::BackupRequest>,
         ) -> std::result::Result<tonic::Response<super::BackupResponse>, tonic::Status>;
+        async fn shorten_grace_period(
+            &self,
+            request: tonic::Request<super::ShortenGracePeriodRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ShortenGracePeriodResponse>,
+            tonic::Status,
+        >;
         async fn list_settings(
             &self,
             request: tonic::Request<super::ListSettingsRequest>,
@@ -3859,6 +3902,52 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = BackupSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/ShortenGracePeriod" => {
+                    #[allow(non_camel_case_types)]
+                    struct ShortenGracePeriodSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::ShortenGracePeriodRequest>
+                    for ShortenGracePeriodSvc<T> {
+                        type Response = super::ShortenGracePeriodResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ShortenGracePeriodRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::shorten_grace_period(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ShortenGracePeriodSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

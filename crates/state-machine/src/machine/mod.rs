@@ -23,6 +23,7 @@ mod denials;
 mod enqueue;
 mod expiry;
 mod force_release;
+mod foreign_grants;
 mod grant;
 mod grant_lookup;
 mod grant_waiters;
@@ -51,6 +52,7 @@ mod views;
 
 pub use apply::ApplyEffects;
 pub use bounds::Bounds;
+pub use foreign_grants::ForeignGrant;
 pub use longest_lease::LongestLeaseScan;
 pub use persist::{Changes, RowChange, UnsortedChanges};
 pub use state::StateMachine;

@@ -25,6 +25,13 @@ impl ClusterService for FakeClusterService {
         Err(Status::unimplemented("no test asks for it"))
     }
 
+    async fn shorten_grace_period(
+        &self,
+        _: Request<v1::ShortenGracePeriodRequest>,
+    ) -> Result<Response<v1::ShortenGracePeriodResponse>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
     async fn remove_node(&self, _: Request<v1::RemoveNodeRequest>) -> Result<Response<v1::RemoveNodeResponse>, Status> {
         // The `leader` field selects the fake's behavior. If it is set, act as if the removal succeeded and its
         // response was lost. Otherwise, report that the node does not exist, as a retry of that removal would.

@@ -29,7 +29,7 @@ impl CallHandler {
         let (is_release, next_version) = (update.change == GrantChange::Release, update.version.saturating_add(1));
         let latch = update.latch.clone().map(|latch| (update.namespace.clone(), latch));
         let operation = Operation::UpdateGrant(Box::new(update));
-        match self.node.submit_as(client.sender(), operation, time.deadline()).await? {
+        match self.submit_audited(&client, operation, time.deadline()).await? {
             SubmitOutcome::Certain(Outcome::GrantUpdated(Set { .. })) => Ok(CasOutcome::Applied),
             SubmitOutcome::Certain(Outcome::GrantUpdated(_)) => Ok(CasOutcome::Conflict),
             SubmitOutcome::Certain(other) => Err(CallError::from_outcome(other, "UpdateGrant")),

@@ -234,11 +234,7 @@ impl StreamTask {
         match request {
             Request::Acquire(message) => self.start_acquire(id, timer, message, time),
             Request::Release(message) => match calls.validate_release(message, &self.client) {
-                Ok((release, pending)) => {
-                    let command = SingleCommandOperation { id, timer, kind: CommandKind::Release(pending) };
-                    let release = Operation::Release(release);
-                    self.submissions.submit(command, self.client.principal, release, time.deadline());
-                }
+                Ok((release, pending)) => self.start_release(id, timer, Operation::Release(release), pending, time),
                 Err(error) => self.fail_operation(id, timer, &error),
             },
             request => {
@@ -249,6 +245,26 @@ impl StreamTask {
                 }));
             }
         }
+    }
+
+    fn start_release(
+        &mut self,
+        id: u64,
+        timer: CallTimer,
+        release: Operation,
+        pending: PendingRelease,
+        time: CallTiming,
+    ) {
+        if !self.calls.may_override_owner(&self.client, &release) {
+            let command = SingleCommandOperation { id, timer, kind: CommandKind::Release(pending) };
+            return self.submissions.submit(command, self.client.principal, release, time.deadline());
+        }
+        let (calls, client) = (Arc::clone(&self.calls), self.client);
+        let submitted = calls.spawn_audited(client, release, time.deadline());
+        self.operation_futures.push(Box::pin(async move {
+            let released = calls.release_response_with_reasons(pending, submitted.await).await;
+            FinishedOperation { response: finish_release(id, timer, &client, released), was_wait: false }
+        }));
     }
 
     fn start_acquire(&mut self, id: u64, timer: CallTimer, message: v1::AcquireRequest, time: CallTiming) {

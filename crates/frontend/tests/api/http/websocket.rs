@@ -20,7 +20,7 @@ pub(crate) struct WebSocketClient(WebSocketStream<TcpStream>);
 
 impl WebSocketClient {
     /// Opens a WebSocket with extra headers. Returns the HTTP status if the upgrade is rejected.
-    async fn open_with_headers(server: &Server, headers: &str) -> Result<Self, u16> {
+    pub(crate) async fn open_with_headers(server: &Server, headers: &str) -> Result<Self, u16> {
         let mut stream = connect(server.http_addr).await;
         // The key and its hash are the example from RFC 6455.
         let upgrade = format!(

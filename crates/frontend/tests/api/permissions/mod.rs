@@ -2,6 +2,7 @@
 
 mod client;
 mod matrix;
+mod owner_overrides;
 mod probes;
 mod redaction;
 mod settings;

@@ -254,6 +254,9 @@ impl Probe<'_> {
             }
             "Top" => client.call_grpc::<_, ()>(&method, v1::TopRequest { namespace, limit: 1 }).await.is_some(),
             "Backup" | "RaiseLevel" | "Trends" | "Latency" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
+            "ShortenGracePeriod" => {
+                client.call_grpc::<_, ()>(&method, v1::ShortenGracePeriodRequest { length_ms: Some(0) }).await.is_some()
+            }
             "TransferLeader" => {
                 is_permitted(client.try_call_grpc(&method, v1::TransferLeaderRequest { node: 9 }).await)
             }

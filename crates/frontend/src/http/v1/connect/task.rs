@@ -16,7 +16,7 @@ use leasehold_consensus::{Completion, SubmitPipeline};
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
-use leasehold_state_machine::truncated;
+use leasehold_state_machine::{Operation as Command, truncated};
 use rand::Rng;
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;
@@ -67,6 +67,11 @@ struct FinishedHold {
     was_long_poll: bool,
 }
 
+enum Finished {
+    Hold(FinishedHold),
+    Release(Box<Completion<SingleCommandRequest>>),
+}
+
 struct WebSocketTask {
     calls: Arc<CallHandler>,
     client: ClientContext,
@@ -75,8 +80,8 @@ struct WebSocketTask {
     /// Whether they count against the rate limit for unauthenticated clients.
     is_throttled: bool,
     submissions: SubmitPipeline<SingleCommandRequest>,
-    hold_futures: FuturesUnordered<BoxFuture<'static, FinishedHold>>,
-    /// Number of futures in `hold_futures` that are long polls.
+    futures: FuturesUnordered<BoxFuture<'static, Finished>>,
+    /// Number of futures in `futures` that are long polls.
     long_poll_count: usize,
     responses: ResponseBuffer,
 }
@@ -88,7 +93,7 @@ pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: Cl
         queued_requests: Vec::new().into_iter(),
         is_throttled: false,
         submissions: calls.node().new_pipeline(),
-        hold_futures: FuturesUnordered::new(),
+        futures: FuturesUnordered::new(),
         long_poll_count: 0,
         responses: ResponseBuffer::default(),
         calls,
@@ -139,7 +144,7 @@ impl WebSocketTask {
             while !self.responses.is_empty() {
                 self.send_next_message(socket).await?;
             }
-            if is_stopping && self.submissions.is_empty() && self.hold_futures.is_empty() {
+            if is_stopping && self.submissions.is_empty() && self.futures.is_empty() {
                 return Some(close_frame(CloseCode::Away, "this node is stopping"));
             }
             tokio::select! {
@@ -147,7 +152,7 @@ impl WebSocketTask {
                 () = self.submissions.wait_for_completions(&mut completed), if !self.submissions.is_empty() => {
                     completed.drain(..).for_each(|completed| self.finish_command(completed));
                 }
-                Some(hold) = self.hold_futures.next(), if !self.hold_futures.is_empty() => self.finish_hold(hold),
+                Some(finished) = self.futures.next(), if !self.futures.is_empty() => self.finish(finished),
                 message = socket.next(), if !is_stopping && self.has_capacity() => {
                     if let Err(frame) = self.handle_message(message?) {
                         return frame;
@@ -157,10 +162,10 @@ impl WebSocketTask {
                 () = &mut stopped, if !is_stopping => is_stopping = true,
             }
             // The log entry that completed a release may also have ended a long poll.
-            while !self.hold_futures.is_empty()
-                && let Some(finished) = self.hold_futures.next().now_or_never().flatten()
+            while !self.futures.is_empty()
+                && let Some(finished) = self.futures.next().now_or_never().flatten()
             {
-                self.finish_hold(finished);
+                self.finish(finished);
             }
         }
     }
@@ -182,8 +187,7 @@ impl WebSocketTask {
     }
 
     fn has_capacity(&self) -> bool {
-        self.submissions.len() + self.hold_futures.len() - self.long_poll_count
-            < self.calls.options().stream_operations_max
+        self.submissions.len() + self.futures.len() - self.long_poll_count < self.calls.options().stream_operations_max
     }
 
     /// Queues the requests of a message. An error ends the connection, and contains the close frame to send, if any.
@@ -239,10 +243,7 @@ impl WebSocketTask {
             match operation {
                 Ok(Operation::Hold(message)) => self.start_hold(id, timer, message, time),
                 Ok(Operation::Release(message)) => match self.calls.validate_end_hold(&message, &self.client) {
-                    Ok(end) => {
-                        let command = SingleCommandRequest { id, timer, hold: None };
-                        self.submissions.submit(command, self.client.principal, end, time.deadline());
-                    }
+                    Ok(end) => self.start_release(SingleCommandRequest { id, timer, hold: None }, end, time),
                     Err(error) => self.fail_request(id, timer, &error.into()),
                 },
                 Err(error) => self.fail_request(id, timer, &error),
@@ -256,6 +257,14 @@ impl WebSocketTask {
             Ok(()) => self.responses.push(id, StatusCode::OK, &serde_json::Map::new()),
             Err(error) => self.responses.push_error(id, &error.into()),
         }
+    }
+
+    fn start_release(&mut self, request: SingleCommandRequest, end: Command, time: CallTiming) {
+        if !self.calls.may_override_owner(&self.client, &end) {
+            return self.submissions.submit(request, self.client.principal, end, time.deadline());
+        }
+        let submitted = self.calls.spawn_audited(self.client, end, time.deadline());
+        self.futures.push(Box::pin(async move { Finished::Release(Box::new((request, submitted.await))) }));
     }
 
     fn start_hold(&mut self, id: u64, timer: CallTimer, mut message: v1::HoldRequest, time: CallTiming) {
@@ -277,9 +286,9 @@ impl WebSocketTask {
         }
         self.long_poll_count += usize::from(was_long_poll);
         let (calls, client) = (Arc::clone(&self.calls), self.client);
-        self.hold_futures.push(Box::pin(async move {
+        self.futures.push(Box::pin(async move {
             let _share = share;
-            FinishedHold { id, timer, state: calls.run_hold(hold, time, client).await, was_long_poll }
+            Finished::Hold(FinishedHold { id, timer, state: calls.run_hold(hold, time, client).await, was_long_poll })
         }));
     }
 
@@ -304,15 +313,23 @@ impl WebSocketTask {
         Ok(share)
     }
 
+    fn finish(&mut self, finished: Finished) {
+        match finished {
+            Finished::Hold(hold) => self.finish_hold(hold),
+            Finished::Release(completed) => self.finish_command(*completed),
+        }
+    }
+
     fn finish_command(&mut self, (request, submitted): Completion<SingleCommandRequest>) {
         let SingleCommandRequest { id, timer, hold } = request;
         if let Some(hold) = hold {
             if hold.may_be_anonymous(&submitted, &self.client) {
                 let (calls, client) = (Arc::clone(&self.calls), self.client);
-                return self.hold_futures.push(Box::pin(async move {
+                return self.futures.push(Box::pin(async move {
                     let time = CallTiming::start(None, calls.options());
                     let renewed = calls.renew_anonymous_hold(&hold, submitted, time, &client).await;
-                    FinishedHold { id, timer, state: calls.hold_state(&hold, renewed, &client), was_long_poll: false }
+                    let state = calls.hold_state(&hold, renewed, &client);
+                    Finished::Hold(FinishedHold { id, timer, state, was_long_poll: false })
                 }));
             }
             let state = self.calls.hold_state(&hold, submitted, &self.client);

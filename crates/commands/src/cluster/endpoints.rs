@@ -1,0 +1,75 @@
+//! Tries every address in `--endpoints`. One is enough for the status, but clients need the others once its node stops.
+
+use std::collections::BTreeSet;
+
+use futures_util::future::join_all;
+use leasehold_cli::output::print_notice;
+use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
+use leasehold_platform::names;
+
+/// What the addresses responded.
+#[derive(Debug, Default)]
+pub(super) struct EndpointCheck {
+    /// The ids of the nodes that responded.
+    responding: BTreeSet<u64>,
+    /// Describes each address that does not respond although its node is up.
+    pub(super) problems: Vec<String>,
+    /// The addresses that do not respond, and belong to no member.
+    unknown: Vec<String>,
+}
+
+impl EndpointCheck {
+    pub(super) async fn run(options: &ClientOptions) -> Self {
+        let mut check = Self::default();
+        if options.endpoints.len() < 2 {
+            return check;
+        }
+        let responses = join_all(options.endpoints.iter().map(|address| query(options, address))).await;
+        check.responding = responses.iter().flatten().map(|status| status.node_id).collect();
+        let Some(status) = responses.iter().flatten().max_by_key(|status| status.leader.is_some()) else {
+            return check;
+        };
+        for (address, _) in options.endpoints.iter().zip(&responses).filter(|(_, response)| response.is_none()) {
+            match find_node(&status.nodes, address).await {
+                Some(node) if node.up => check.problems.push(format!(
+                    "node {} is up, but does not respond at {address} (check the firewall and its listen address)",
+                    node.id
+                )),
+                Some(_) => {}
+                None => check.unknown.push(address.clone()),
+            }
+        }
+        check
+    }
+
+    /// Returns whether a client with these addresses would reach no node without `node`, although others are up.
+    pub(super) fn depends_on(&self, node: u64) -> bool {
+        !self.problems.is_empty() && self.responding.iter().all(|id| *id == node)
+    }
+
+    /// Such an address is no fault of the cluster: it may be that of a proxy, or of a node that was removed.
+    pub(super) fn print_unknown_addresses(&self) {
+        for address in &self.unknown {
+            print_notice(&format!("leasehold: {address} does not respond, and no node reports that address"));
+        }
+    }
+}
+
+/// Tries twice, because a busy node may miss one timeout.
+async fn query(options: &ClientOptions, address: &str) -> Option<StatusResponse> {
+    let options = ClientOptions { endpoints: vec![address.to_owned()], ..options.clone() };
+    match cluster_status(&options).await {
+        Ok(status) => Some(status),
+        Err(_) => cluster_status(&options).await.ok(),
+    }
+}
+
+async fn find_node<'a>(nodes: &'a [NodeStatus], address: &str) -> Option<&'a NodeStatus> {
+    if let Some(node) = nodes.iter().find(|node| node.address.eq_ignore_ascii_case(address)) {
+        return Some(node);
+    }
+    let wanted = names::resolve(address).await.ok()?;
+    let resolved = join_all(nodes.iter().map(|node| names::resolve(&node.address))).await;
+    let mut resolved = nodes.iter().zip(resolved);
+    resolved.find(|(_, found)| found.iter().flatten().any(|found| wanted.contains(found))).map(|(node, _)| node)
+}

@@ -1,0 +1,40 @@
+//! `leasehold cluster shorten-grace-period`: lets a restored cluster grant locks sooner.
+
+use std::time::Duration;
+
+use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli::output::{self, format_duration_ms};
+use serde::Serialize;
+
+use super::{diagnose, print_result};
+
+#[derive(Debug, clap::Args)]
+pub struct ShortenGracePeriodArgs {
+    /// The longest TTL of the lost cluster's locks, counted from the restore; 0s if all their holders are stopped
+    #[arg(value_parser = parse_duration, value_name = "DUR")]
+    length: Duration,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct GracePeriodJson {
+    remaining_ms: u64,
+}
+
+pub(super) async fn run(args: ShortenGracePeriodArgs) -> Result<Exit, Failure> {
+    let options = args.connection.client_options();
+    let remaining = diagnose(&options, leasehold_client::shorten_grace_period(&options, args.length).await).await?;
+    let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
+    let text = match remaining_ms {
+        0 => "the grace period is over: the cluster grants locks once all its nodes have joined".to_owned(),
+        _ => format!("the grace period ends in {}", format_duration_ms(remaining_ms)),
+    };
+    print_result(args.output.output, &GracePeriodJson { remaining_ms }, || {
+        output::print_output(&text);
+    })?;
+    Ok(Exit::Ok)
+}

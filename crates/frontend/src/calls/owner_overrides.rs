@@ -1,0 +1,103 @@
+//! Audits calls that act on the locks of another principal, which admins and the cluster secret may do.
+//!
+//! Every command that can end a grant on behalf of a client is submitted through [`CallHandler::submit_audited`], or
+//! checked with [`CallHandler::may_override_owner`] first.
+
+use std::sync::Arc;
+
+use leasehold_consensus::{SubmitError, SubmitOutcome, runtime};
+use leasehold_state_machine::{
+    CancelOutcome, FencingToken, ForeignGrant, Operation, Outcome, RenewOutcome, SetValueOutcome,
+};
+use tokio::time::Instant;
+
+use super::CallHandler;
+use super::submit::SubmitReply;
+use crate::auth::ClientContext;
+use crate::auth::audit::{AuditAction, AuditGuard};
+use crate::error::{CallError, CallResult};
+
+impl CallHandler {
+    /// Returns false if `operation` needs no audit line.
+    pub(crate) fn may_override_owner(&self, client: &ClientContext, operation: &Operation) -> bool {
+        self.node.state().foreign_grants(client.principal.as_ref(), operation).is_none_or(|grants| !grants.is_empty())
+    }
+
+    pub(crate) async fn submit_audited(
+        &self,
+        client: &ClientContext,
+        operation: Operation,
+        deadline: Instant,
+    ) -> SubmitReply {
+        if self.may_override_owner(client, &operation) {
+            return Box::pin(self.submit_override(client, operation, deadline)).await;
+        }
+        self.node.submit_as(client.sender(), operation, deadline).await
+    }
+
+    /// For a release on a stream, which must be submitted even if the client then closes the connection.
+    pub(crate) fn spawn_audited(
+        self: &Arc<Self>,
+        client: ClientContext,
+        operation: Operation,
+        deadline: Instant,
+    ) -> impl Future<Output = SubmitReply> + use<> {
+        let calls = Arc::clone(self);
+        let task = runtime::spawn(async move { calls.submit_override(&client, operation, deadline).await });
+        async { task.await.unwrap_or(Err(SubmitError::OutcomeUnknown)) }
+    }
+
+    async fn submit_override(&self, client: &ClientContext, operation: Operation, deadline: Instant) -> SubmitReply {
+        let audits = self.begin_override_audits(client, &operation, deadline).await?;
+        let released = if let Operation::Release(release) = &operation { release.locks.clone() } else { Vec::new() };
+        let submitted = self.node.submit_as(client.sender(), operation, deadline).await;
+        for (token, audit) in audits {
+            let position = released.iter().position(|lock| lock.token == token);
+            audit.finish_override(check_effect(&submitted, position));
+        }
+        submitted
+    }
+
+    /// Starts one audit record for each lock of another principal.
+    pub(super) async fn begin_override_audits(
+        &self,
+        client: &ClientContext,
+        operation: &Operation,
+        deadline: Instant,
+    ) -> Result<Vec<(FencingToken, AuditGuard)>, SubmitError> {
+        let find = || self.node.state().foreign_grants(client.principal.as_ref(), operation);
+        // The grant may be in an entry that this node has not applied yet. Usually, it is the client's own.
+        self.node.wait_for_own_writes(deadline).await;
+        if find().is_none_or(|grants| !grants.is_empty()) {
+            self.node.wait_for_catch_up(deadline).await?;
+        }
+        let call = call_name(operation);
+        let begin =
+            |grant: ForeignGrant| (grant.token, self.begin_audit(*client, AuditAction::OverrideOwner { call, grant }));
+        Ok(find().unwrap_or_default().into_iter().map(begin).collect())
+    }
+}
+
+fn call_name(operation: &Operation) -> &'static str {
+    match operation {
+        Operation::CloseLease(_) => "close_lease",
+        Operation::CancelAcquire(_) => "cancel",
+        Operation::UpdateGrant(_) => "update",
+        Operation::Renew(_) | Operation::ConditionalRenew(_) => "set_ttl",
+        Operation::Acquire(_) => "convert",
+        _ => "release",
+    }
+}
+
+/// `position` is that of the lock in a release.
+fn check_effect(submitted: &SubmitReply, position: Option<usize>) -> CallResult<bool> {
+    Ok(match submitted.clone().and_then(SubmitOutcome::into_certain)? {
+        Outcome::Rejected(rejection) => return Err(CallError::from(rejection)),
+        Outcome::Released(locks) => locks.get(position.unwrap_or(0)).is_some_and(|lock| lock.released),
+        Outcome::LeaseClosed(lease) => lease.closed,
+        Outcome::Cancelled(cancelled) => cancelled == CancelOutcome::GrantReleased,
+        Outcome::GrantUpdated(update) => matches!(update, SetValueOutcome::Set { .. }),
+        Outcome::Renewed(leases) => leases.iter().any(|lease| matches!(lease, RenewOutcome::Alive { .. })),
+        _ => true,
+    })
+}
