@@ -11,6 +11,18 @@ env:
   RUSTUP_TOOLCHAIN: 1.95.0
   LEASEHOLD_CLIENTS_REQUIRED: "1"
 jobs:
+  kubernetes:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          # The test upgrades from an earlier commit.
+          fetch-depth: 0
+      - uses: ./.github/actions/tools
+      # The runner has Docker, kind, kubectl and Helm.
+      - run: .ci/kind
   slices:
     strategy:
       fail-fast: false

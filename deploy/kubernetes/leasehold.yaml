@@ -1,7 +1,8 @@
-# A three-node Leasehold cluster: kubectl apply --namespace locks --filename leasehold.yaml
+# A three-node Leasehold cluster: kubectl apply --filename leasehold.yaml
 # Clients connect to leasehold.locks: port 7400 for gRPC, 7402 for HTTP and the console, and 7403 for Redis.
 #
-# Change the image and the disk size before you apply it. See docs/run.md for details.
+# Change the image and the disk size before you apply it. For another namespace, replace `locks` everywhere, also in
+# `peers`. See docs/kubernetes.md for details.
 #
 # Rendered from the Helm chart in deploy/kubernetes/leasehold by `tests/run check/chart --renew`.
 
@@ -10,6 +11,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: leasehold
+  namespace: locks
   labels:
     app: leasehold
     app.kubernetes.io/name: leasehold
@@ -31,6 +33,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: leasehold
+  namespace: locks
   labels:
     app: leasehold
     app.kubernetes.io/name: leasehold
@@ -41,10 +44,26 @@ spec:
     matchLabels:
       app: leasehold
 ---
+# The size is not part of the pod template, so that scaling restarts no pod. A pod reads `peers` when it starts, and
+# follows `size` while it runs: it removes the nodes that a scale-down has stopped. Change both with `replicas`.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: leasehold-members
+  namespace: locks
+  labels:
+    app: leasehold
+    app.kubernetes.io/name: leasehold
+    app.kubernetes.io/instance: leasehold
+data:
+  size: "3"
+  peers: 1=leasehold-0.leasehold-nodes.locks.svc:7401,2=leasehold-1.leasehold-nodes.locks.svc:7401,3=leasehold-2.leasehold-nodes.locks.svc:7401
+---
 apiVersion: v1
 kind: Service
 metadata:
   name: leasehold
+  namespace: locks
   labels:
     app: leasehold
     app.kubernetes.io/name: leasehold
@@ -62,6 +81,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: leasehold-nodes
+  namespace: locks
   labels:
     app: leasehold
     app.kubernetes.io/name: leasehold
@@ -80,6 +100,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: leasehold
+  namespace: locks
   labels:
     app: leasehold
     app.kubernetes.io/name: leasehold
@@ -102,8 +123,6 @@ spec:
       # Service link variables would begin with LEASEHOLD_, and collide with the settings.
       enableServiceLinks: false
       automountServiceAccountToken: false
-      # The wait of the preStop hook, plus 30 s for the shutdown.
-      terminationGracePeriodSeconds: 3630
       securityContext:
         runAsNonRoot: true
         # Remove these three ids where the platform assigns them, as OpenShift does.
@@ -112,6 +131,8 @@ spec:
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
+      # The wait of the preStop hook, plus 30 s for the shutdown.
+      terminationGracePeriodSeconds: 3630
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -130,11 +151,15 @@ spec:
       - name: leasehold
         image: leasehold:0.4.0
         imagePullPolicy: IfNotPresent
+        securityContext:
+          allowPrivilegeEscalation: false
+          readOnlyRootFilesystem: true
+          capabilities: {drop: [ALL]}
         args:
         - serve
         # leasehold-0 is node 1.
         - --node-id=hostname
-        - --peers=1=leasehold-0.$(NODES):7401,2=leasehold-1.$(NODES):7401,3=leasehold-2.$(NODES):7401
+        - --peers=$(PEERS)
         - --bootstrap
         # For nodes that you add later.
         - --join
@@ -149,6 +174,9 @@ spec:
         - name: NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
         - {name: NODES, value: leasehold-nodes.$(NAMESPACE).svc}
+        - name: PEERS
+          valueFrom: {configMapKeyRef: {name: leasehold-members, key: peers}}
+        - {name: LEASEHOLD_CLUSTER_SIZE_FILE, value: /etc/leasehold/members/size}
         ports:
         - {name: grpc, containerPort: 7400}
         - {name: peer, containerPort: 7401}
@@ -171,12 +199,12 @@ spec:
           requests:
             cpu: 500m
             memory: 1Gi
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
         volumeMounts:
         - {name: data, mountPath: /var/lib/leasehold}
+        - {name: members, mountPath: /etc/leasehold/members, readOnly: true}
+      volumes:
+      - name: members
+        configMap: {name: leasehold-members}
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:

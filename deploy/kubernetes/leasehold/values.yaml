@@ -1,5 +1,6 @@
 # Settings of a Leasehold cluster: helm install leasehold deploy/kubernetes/leasehold --values my-values.yaml
 # An even number of nodes tolerates no more failures than the odd number below it.
+# After a scale-down, the remaining nodes remove the others from the cluster: see docs/kubernetes.md.
 replicaCount: 3
 
 image:
@@ -29,6 +30,9 @@ secret:
   value: ""
   existingSecret: ""
   existingSecretKey: secret
+# A new cluster requires access tokens from the start, also if it forms because all volumes were lost. Needs TLS.
+# This does not change an existing cluster: run `leasehold access require on` for that.
+requireTokens: false
 # Plaintext connections when a secret is set: `allow` or `deny`. Default: see docs/reference/settings.md.
 plaintext: ""
 # Load balancer names and addresses to include in the certificate.
@@ -50,7 +54,23 @@ sentinelPort: 0
 # Without Dapr settings here, in extraArgs or in extraEnv, there is one Dapr store, named lockstore.
 config: ""
 extraArgs: []
+# The nodes and the backup job get these three. Use them for your own certificates, and for password files.
 extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []
+
+# A CronJob that writes one backup per run, named JOB.backup. It deletes none.
+backup:
+  enabled: false
+  schedule: "17 3 * * *"
+  # The volume claim for the files. To restore from it, all pods mount it, so it needs the access mode ReadWriteMany.
+  existingClaim: ""
+
+# Restores the cluster from a backup if all volumes are empty. This does not change an existing cluster.
+restore:
+  # The name of a file in backup.existingClaim, or of a key in restore.existingSecret.
+  file: ""
+  existingSecret: ""
 
 service:
   type: ClusterIP

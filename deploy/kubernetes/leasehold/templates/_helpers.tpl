@@ -32,6 +32,78 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 
 {{- define "leasehold.peers" -}}
 {{- range $ordinal := until (int .Values.replicaCount) }}
-{{- if $ordinal }},{{ end }}{{ add1 $ordinal }}={{ include "leasehold.fullname" $ }}-{{ $ordinal }}.$(NODES):7401
+{{- if $ordinal }},{{ end }}{{ add1 $ordinal }}={{ include "leasehold.fullname" $ }}-{{ $ordinal }}.{{ include "leasehold.fullname" $ }}-nodes.{{ $.Release.Namespace }}.svc:7401
+{{- end }}
+{{- end }}
+
+{{/* The name of a CronJob has at most 52 characters. */}}
+{{- define "leasehold.backup-name" -}}
+{{ include "leasehold.fullname" . | trunc 45 | trimSuffix "-" }}-backup
+{{- end }}
+
+{{/* The rest is shared by the nodes and the backup job. */}}
+{{- define "leasehold.pod-settings" -}}
+{{- $assigned_ids := ternary .Values.platformAssignsIds "auto" (hasKey .Values "platformAssignsIds") }}
+{{- if eq (toString $assigned_ids) "auto" }}{{ $assigned_ids = .Capabilities.APIVersions.Has "security.openshift.io/v1" }}{{ end }}
+# Service link variables would begin with LEASEHOLD_, and collide with the settings.
+enableServiceLinks: false
+automountServiceAccountToken: false
+{{- with .Values.imagePullSecrets }}
+imagePullSecrets:
+{{ toYaml . }}
+{{- end }}
+{{- with .Values.priorityClassName }}
+priorityClassName: {{ . }}
+{{- end }}
+securityContext:
+  runAsNonRoot: true
+  {{- if not $assigned_ids }}
+  # Remove these three ids where the platform assigns them, as OpenShift does.
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  {{- end }}
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "leasehold.container-settings" -}}
+image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+{{- end }}
+
+{{- define "leasehold.shared-mounts" -}}
+{{- if or .Values.secret.value .Values.secret.existingSecret }}
+- {name: secret, mountPath: /etc/leasehold/cluster, readOnly: true}
+{{- end }}
+{{- with .Values.extraVolumeMounts }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "leasehold.shared-volumes" -}}
+{{- $secret := .Values.secret }}
+{{- if or $secret.value $secret.existingSecret }}
+- name: secret
+  secret:
+    secretName: {{ $secret.existingSecret | default (include "leasehold.fullname" .) }}
+    defaultMode: 0440
+    items:
+    - {key: {{ if $secret.existingSecret }}{{ $secret.existingSecretKey }}{{ else }}secret{{ end }}, path: secret}
+{{- end }}
+{{- with .Values.extraVolumes }}
+{{ toYaml . }}
 {{- end }}
 {{- end }}

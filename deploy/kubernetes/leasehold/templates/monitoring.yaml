@@ -4,6 +4,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: {{ include "leasehold.fullname" $ }}
+  namespace: {{ $.Release.Namespace }}
   labels:
     {{- include "leasehold.labels" $ | nindent 4 }}
     {{- with .labels }}
@@ -35,6 +36,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: {{ include "leasehold.fullname" $ }}
+  namespace: {{ $.Release.Namespace }}
   labels:
     {{- include "leasehold.labels" $ | nindent 4 }}
     {{- with .labels }}

@@ -4,6 +4,7 @@ apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
   name: {{ include "leasehold.fullname" . }}
+  namespace: {{ .Release.Namespace }}
   labels:
     {{- include "leasehold.labels" . | nindent 4 }}
 spec:
@@ -16,6 +17,9 @@ spec:
     {{- with .Values.networkPolicy.from }}
     from:
     {{- toYaml . | nindent 4 }}
+    {{- if ($.Values.backup | default dict).enabled }}
+    - podSelector: {matchLabels: {app: {{ include "leasehold.backup-name" $ }}}}
+    {{- end }}
     {{- end }}
   - ports: [{port: 7401}]
     from:

@@ -3,6 +3,7 @@ apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
   name: {{ include "leasehold.fullname" . }}
+  namespace: {{ .Release.Namespace }}
   labels:
     {{- include "leasehold.labels" . | nindent 4 }}
 spec:

@@ -3,6 +3,7 @@ apiVersion: v1
 kind: Secret
 metadata:
   name: {{ include "leasehold.fullname" . }}
+  namespace: {{ .Release.Namespace }}
   labels:
     {{- include "leasehold.labels" . | nindent 4 }}
 stringData:

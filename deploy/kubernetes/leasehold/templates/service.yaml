@@ -2,6 +2,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "leasehold.fullname" . }}
+  namespace: {{ .Release.Namespace }}
   labels:
     {{- include "leasehold.labels" . | nindent 4 }}
   {{- with .Values.service.annotations }}
@@ -27,6 +28,7 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ include "leasehold.fullname" . }}-nodes
+  namespace: {{ .Release.Namespace }}
   labels:
     {{- include "leasehold.labels" . | nindent 4 }}
     app.kubernetes.io/component: nodes

@@ -5,13 +5,12 @@
 {{- $selector := include "leasehold.selector" . | fromYaml }}
 {{- /* `helm upgrade --reuse-values` does not apply the defaults of values that are newer than the release. */}}
 {{- $quorum_wait := ternary .Values.quorumWaitSeconds 3600 (hasKey .Values "quorumWaitSeconds") | int }}
-{{- if lt (int .Values.replicaCount) 3 }}{{ $quorum_wait = 0 }}{{ end }}
-{{- $assigned_ids := ternary .Values.platformAssignsIds "auto" (hasKey .Values "platformAssignsIds") }}
-{{- if eq (toString $assigned_ids) "auto" }}{{ $assigned_ids = .Capabilities.APIVersions.Has "security.openshift.io/v1" }}{{ end }}
+{{- $restore := .Values.restore | default dict }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $own }}
+  namespace: {{ .Release.Namespace }}
   labels:
     {{- include "leasehold.labels" . | nindent 4 }}
 spec:
@@ -40,28 +39,9 @@ spec:
         {{- end }}
       {{- end }}
     spec:
-      # Service link variables would begin with LEASEHOLD_, and collide with the settings.
-      enableServiceLinks: false
-      automountServiceAccountToken: false
+      {{- include "leasehold.pod-settings" . | trim | nindent 6 }}
       # The wait of the preStop hook, plus 30 s for the shutdown.
       terminationGracePeriodSeconds: {{ add $quorum_wait 30 }}
-      {{- with .Values.imagePullSecrets }}
-      imagePullSecrets:
-      {{- toYaml . | nindent 6 }}
-      {{- end }}
-      {{- with .Values.priorityClassName }}
-      priorityClassName: {{ . }}
-      {{- end }}
-      securityContext:
-        runAsNonRoot: true
-        {{- if not $assigned_ids }}
-        # Remove these three ids where the platform assigns them, as OpenShift does.
-        runAsUser: 10001
-        runAsGroup: 10001
-        fsGroup: 10001
-        {{- end }}
-        fsGroupChangePolicy: OnRootMismatch
-        seccompProfile: {type: RuntimeDefault}
       {{- if .Values.affinity }}
       affinity:
         {{- toYaml .Values.affinity | nindent 8 }}
@@ -90,24 +70,23 @@ spec:
       - {{ merge (dict) . (dict "labelSelector" (dict "matchLabels" $selector)) | toYaml | nindent 8 | trim }}
       {{- end }}
       {{- end }}
-      {{- with .Values.nodeSelector }}
-      nodeSelector:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations:
-      {{- toYaml . | nindent 6 }}
-      {{- end }}
       containers:
       - name: leasehold
-        image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
-        imagePullPolicy: {{ .Values.image.pullPolicy }}
+        {{- include "leasehold.container-settings" . | trim | nindent 8 }}
         args:
         - serve
         # {{ $own }}-0 is node 1.
         - --node-id=hostname
-        - --peers={{ include "leasehold.peers" . }}
+        - --peers=$(PEERS)
         - --bootstrap
+        {{- if .Values.requireTokens }}
+        - --bootstrap-require-tokens
+        {{- end }}
+        {{- if $restore.file }}
+        - {{ printf "--bootstrap-from=/backups/%s" $restore.file | quote }}
+        {{- else if $restore.existingSecret }}
+        {{- fail "restore.existingSecret needs restore.file: the key of the backup in that Secret" }}
+        {{- end }}
         # For nodes that you add later.
         - --join
         - --data-dir=/var/lib/leasehold
@@ -145,6 +124,10 @@ spec:
         - name: NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
         - {name: NODES, value: {{ $own }}-nodes.$(NAMESPACE).svc}
+        - name: PEERS
+          valueFrom: {configMapKeyRef: {name: {{ $own }}-members, key: peers}}
+        {{- /* A variable, because the image may be older than the chart, and would reject the flag. */}}
+        - {name: LEASEHOLD_CLUSTER_SIZE_FILE, value: /etc/leasehold/members/size}
         {{- if $has_secret }}
         # Also read by `leasehold` when it runs in this container.
         - {name: LEASEHOLD_SECRET_FILE, value: /etc/leasehold/cluster/secret}
@@ -182,34 +165,39 @@ spec:
         readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2, timeoutSeconds: 5}
         resources:
           {{- toYaml .Values.resources | nindent 10 }}
-        securityContext:
-          allowPrivilegeEscalation: false
-          readOnlyRootFilesystem: true
-          capabilities: {drop: [ALL]}
         volumeMounts:
         - {name: data, mountPath: /var/lib/leasehold}
-        {{- if $has_secret }}
-        - {name: secret, mountPath: /etc/leasehold/cluster, readOnly: true}
-        {{- end }}
+        - {name: members, mountPath: /etc/leasehold/members, readOnly: true}
         {{- if .Values.config }}
         - {name: config, mountPath: /etc/leasehold/leasehold.toml, subPath: leasehold.toml, readOnly: true}
         {{- end }}
-      {{- if or $has_secret .Values.config }}
+        {{- if $restore.file }}
+        - {name: backups, mountPath: /backups, readOnly: true}
+        {{- end }}
+        {{- with include "leasehold.shared-mounts" . | trim }}
+        {{- . | nindent 8 }}
+        {{- end }}
       volumes:
-      {{- if $has_secret }}
-      - name: secret
-        secret:
-          secretName: {{ $secret.existingSecret | default $own }}
-          defaultMode: 0440
-          items:
-          - {key: {{ if $secret.existingSecret }}{{ $secret.existingSecretKey }}{{ else }}secret{{ end }}, path: secret}
-      {{- end }}
+      - name: members
+        configMap: {name: {{ $own }}-members}
       {{- if .Values.config }}
       - name: config
         secret:
           secretName: {{ $own }}
           defaultMode: 0440
       {{- end }}
+      {{- if $restore.file }}
+      - name: backups
+        {{- if $restore.existingSecret }}
+        # Optional, so that the pods of the restored cluster also start after the Secret is deleted.
+        secret: {secretName: {{ $restore.existingSecret }}, defaultMode: 0440, optional: true}
+        {{- else }}
+        {{- $claim := required "restore.file needs the place of that file: set backup.existingClaim or restore.existingSecret" (.Values.backup | default dict).existingClaim }}
+        persistentVolumeClaim: {claimName: {{ $claim }}, readOnly: true}
+        {{- end }}
+      {{- end }}
+      {{- with include "leasehold.shared-volumes" . | trim }}
+      {{- . | nindent 6 }}
       {{- end }}
   volumeClaimTemplates:
   - metadata: {name: data}

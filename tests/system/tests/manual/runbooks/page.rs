@@ -39,15 +39,13 @@ const KNOWN_PROGRAMS: [&str; 22] = [
 const PROGRAMS_WITHOUT_ARGS: [&str; 2] = ["date", "dmesg"];
 
 /// Commands, or whole programs, that these tests do not run, each with the reason.
-const SKIPPED_COMMANDS: [(&str, &str); 14] = [
+const SKIPPED_COMMANDS: [(&str, &str); 12] = [
     ("leasehold lock", "names a verb"),
     ("leasehold serve", "names a verb"),
     ("deploy/local/cluster.sh", "tests/system/tests/manual/walkthrough.rs runs it"),
     ("deploy/monitoring/prometheus.sh", "tests/scripts/deploy/monitoring runs it"),
     ("systemctl start", "names a verb"),
-    ("kubectl", "needs Kubernetes; tests/scripts/deploy/pods runs the nodes of the manifest"),
-    ("helm", "needs Kubernetes; tests/scripts/check/chart checks the chart"),
-    ("skopeo", "needs a registry"),
+    ("kubectl", "needs Kubernetes; tests/scripts/deploy/kubernetes runs docs/kubernetes.md"),
     ("timedatectl", "changes the clock of the machine"),
     ("dmesg", "tells of the whole machine"),
     ("iostat", "tells of the whole machine"),
