@@ -357,6 +357,19 @@ fn leader_that_commits_too_rarely_for_any_client_is_replaced() {
     assert!(cases["healthy majority/fifth or later rounds"].as_u64() > Some(0), "{cases}");
 }
 
+/// The leader's heartbeats stall, but a small entry every 750 ms keeps one follower's election timeout from expiring.
+/// The other follower lags. The faults hit at a different moment for each number of steps.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn unreachable_leader_that_sends_only_occasional_entries_is_replaced() {
+    for steps in [100, 200, 300, 450, 500] {
+        let cases = passing_cases(&format!("--seed 40684 --steps {steps} --once")).unwrap();
+        for case in ["several faults on the leader", "a lagging follower in the majority"] {
+            assert!(cases[format!("healthy majority/rounds with {case}")].as_u64() > Some(0), "{steps}: {cases}");
+        }
+    }
+}
+
 #[test]
 fn invalid_argument_is_named_in_error() {
     let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(["--seeds", "0"]).output().unwrap();

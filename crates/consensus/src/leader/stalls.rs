@@ -100,7 +100,7 @@ struct StallTimers {
     /// Runs while the leader's heartbeats arrive, but neither entries nor a snapshot.
     appends: StallTimer,
     forwarding: StallTimer,
-    /// Runs while an echo to the leader is pending and its heartbeats arrive.
+    /// Runs while an echo to the leader is pending, and its appends still arrive.
     leader_echoes: StallTimer,
     /// The shorter of `leader_echoes` and the stall of that link.
     leader_stall: Duration,
@@ -194,7 +194,8 @@ impl StallMonitor {
 
         let timers = &mut *self.timers.lock();
         // The heartbeats that arrived during a pause of this process may not have been read yet.
-        let has_heartbeats = contact_age.is_some_and(|age| age <= limits.report_age + timers.pauses.lateness(now));
+        let silence = contact_age.map_or(Duration::MAX, |age| age.saturating_sub(timers.pauses.lateness(now)));
+        let has_heartbeats = silence <= limits.report_age;
         let lacks_cpu = timers.pauses.sample(now, leadership.election_max);
         if !std::mem::replace(&mut timers.lacks_cpu, lacks_cpu) && lacks_cpu {
             tracing::warn!("this process keeps pausing: {CPU_REMEDY}");
@@ -208,7 +209,8 @@ impl StallMonitor {
         for (peer, link) in &mut timers.links {
             link.sample((leader == Some(*peer)).then_some(timers.forwarding.stall));
         }
-        let leader_link = leader.and_then(|leader| timers.links.get(&leader)).filter(|_| has_heartbeats);
+        // Without heartbeats, occasional entries may still keep the election timeout from expiring.
+        let leader_link = leader.and_then(|leader| timers.links.get(&leader)).filter(|_| silence < limits.failed);
         timers.leader_echoes.sample(leader_link.and_then(|link| link.echoes.position).map(|(count, _)| (count, term)));
         timers.leader_stall =
             leader_link.map_or(Duration::ZERO, |link| link.timer.stall.min(timers.leader_echoes.stall));
