@@ -5,9 +5,12 @@ use std::time::Duration;
 use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output::{self, format_duration_ms};
+use leasehold_client::clock::Clock;
 use serde::Serialize;
 
 use super::{diagnose, print_result};
+
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub struct ShortenGracePeriodArgs {
@@ -27,7 +30,17 @@ struct GracePeriodJson {
 
 pub(super) async fn run(args: ShortenGracePeriodArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
-    let remaining = diagnose(&options, leasehold_client::shorten_grace_period(&options, args.length).await).await?;
+    let (clock, wait) = (Clock::system(), args.connection.explicit_timeout().unwrap_or_default());
+    let start = clock.now();
+    // Right after a restore, the nodes may not have found each other yet.
+    let remaining = loop {
+        match diagnose(&options, leasehold_client::shorten_grace_period(&options, args.length).await).await {
+            Err(Failure { exit: Exit::Unavailable, .. }) if clock.now().since(start) < wait => {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+            result => break result?,
+        }
+    };
     let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
     let text = match remaining_ms {
         0 => "the grace period is over: the cluster grants locks once all its nodes have joined".to_owned(),

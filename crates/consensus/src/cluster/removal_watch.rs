@@ -137,7 +137,10 @@ fn removal_message(node_number: NodeNumber, has_successor: bool, date: Option<St
              this node stopped. To run node {node_number} here again, stop its replacement and move this directory aside"
         )
     } else {
-        format!("node {node_number} was removed from the cluster, so this data directory can no longer be used")
+        format!(
+            "node {node_number} was removed from the cluster, so this data directory can no longer be used. To add the \
+             node again, start it with --join and an empty directory (on Kubernetes, delete its volume claim and its pod)"
+        )
     }
 }
 

@@ -171,6 +171,9 @@ impl Bootstrap {
         if self.identity.pending_cluster().is_none() {
             self.identity.begin_bootstrap();
         }
+        if let Some(backup) = backup {
+            tracing::info!("restoring cluster {} from the backup dated {}", backup.cluster, backup.format_created_at());
+        }
         self.initialize(PeerResponses::new()).await
     }
 }

@@ -85,7 +85,7 @@ spec:
         {{- if $restore.file }}
         - {{ printf "--bootstrap-from=/backups/%s" $restore.file | quote }}
         {{- else if $restore.existingSecret }}
-        {{- fail "restore.existingSecret needs restore.file: the key of the backup in that Secret" }}
+        {{- fail "restore.existingSecret needs restore.file: the key of the backup in that Secret. After a restore, clear both" }}
         {{- end }}
         # For nodes that you add later.
         - --join
