@@ -120,9 +120,8 @@ async fn raising_tokens_for_an_import_keeps_the_records_of_released_leases() -> 
     let first = acquire_and_release().await?;
     // Each call raises the tokens only as far as the clock. Records are kept for 100,000 lease numbers.
     let mut request = SetRedisMoveRequest { record: None, previous_version: 0, token_min: u64::MAX };
-    let started = std::time::Instant::now();
     loop {
-        ensure!(started.elapsed() < CLUSTER_TIMEOUT, "the tokens do not rise");
+        ensure!(request.previous_version < 10_000, "the tokens do not rise");
         let (namespace, version, owner) =
             ("moved".to_owned(), request.previous_version + 1, OwningSide::Cluster.into());
         request.record = Some(RedisMove { namespace, version, owner, ..RedisMove::default() });
