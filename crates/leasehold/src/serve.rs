@@ -10,7 +10,7 @@ use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::os;
 use leasehold_cli::signals::Signals;
 use leasehold_cli::{output, output_queue};
-use leasehold_consensus::{Node, StartError, StopReason, check_restore, runtime};
+use leasehold_consensus::{Node, StartError, StopReason, belongs_to_cluster, check_restore, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, RedisListeners};
 use leasehold_platform::net::Listener;
 use leasehold_platform::tls::Protocol;
@@ -63,6 +63,12 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
     if is_check {
         if let Some(reason) = certificate_error {
             return Err(Failure::usage(reason));
+        }
+        // A start only warns, because the node may join a cluster instead.
+        if let Some(Err(problem)) = &settings.node.bootstrap_from
+            && !belongs_to_cluster(&settings.node.data_dir)
+        {
+            return Err(Failure::usage(format!("bootstrap-from: {problem}")));
         }
         let warnings = check_restore(&settings.node).await.map_err(|error| start_failure(&error))?;
         let file_warnings = service_user::check_files(&settings.files, &settings.node.data_dir)?;
