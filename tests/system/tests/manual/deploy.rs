@@ -76,7 +76,7 @@ fn kubernetes_manifest_is_valid() -> Result<()> {
         )
     };
     let Some((is_accepted, output)) = validate(&text)? else { return Ok(()) };
-    ensure!(is_accepted && output.matches("passed").count() == 5, "{output}");
+    ensure!(is_accepted && output.matches("passed").count() == 6, "{output}");
     let with_typo = validate(&text.replace("podManagementPolicy", "podManagementPolice"))?;
     ensure!(with_typo.is_some_and(|(is_accepted, _)| !is_accepted), "an unknown key was accepted");
     Ok(())
