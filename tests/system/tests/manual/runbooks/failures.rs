@@ -237,6 +237,8 @@ pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut R
     for prefix in ["systemctl stop", "leasehold cluster backup --data-dir"] {
         deployment.run(1, &runbook.expect_command(prefix)?).await?;
     }
+    // There is no service user here. tests/scripts/deploy/production runs this command.
+    runbook.expect_command("chown leasehold")?;
     let move_aside = [runbook.expect_command("date")?, runbook.expect_command("mv /var/lib/leasehold")?];
     for id in 1..=3 {
         for command in &move_aside {
