@@ -8,9 +8,8 @@ use leasehold_cli::output::{self, format_duration_ms};
 use leasehold_client::clock::Clock;
 use serde::Serialize;
 
+use super::cluster::health::POLL_INTERVAL;
 use super::{diagnose, print_result};
-
-const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub struct ShortenGracePeriodArgs {
@@ -36,11 +35,16 @@ pub(super) async fn run(args: ShortenGracePeriodArgs) -> Result<Exit, Failure> {
     let remaining = loop {
         match diagnose(&options, leasehold_client::shorten_grace_period(&options, args.length).await).await {
             Err(Failure { exit: Exit::Unavailable, .. }) if clock.now().since(start) < wait => {
-                tokio::time::sleep(RETRY_INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             result => break result?,
         }
     };
+    let remaining = remaining.ok_or_else(|| {
+        let problem = "this cluster was not restored, so it has no grace period: check --endpoints, and that the restore \
+                       was set up before its nodes first started";
+        Failure::new(Exit::Rejected, problem)
+    })?;
     let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);
     let text = match remaining_ms {
         0 => "the grace period is over: the cluster grants locks once all its nodes have joined".to_owned(),

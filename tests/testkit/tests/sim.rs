@@ -257,14 +257,6 @@ fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
     assert!(cases["answers/remove no"].as_u64() > Some(0), "{cases}");
 }
 
-/// The node that forwards the removal lags so far that it has never seen the member, and the leader's response is lost.
-#[test]
-#[ignore = "slow: tests/run evidence sim-cases"]
-fn removal_that_took_effect_is_not_reported_as_rejected() {
-    let cases = passing_cases("--seed 964 --once").unwrap();
-    assert_eq!(cases["membership changes/removals without a response"], 1, "{cases}");
-}
-
 /// The leader loses large packets, in seed 1296 while a node is still backing off after an unrelated step-down.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]

@@ -113,11 +113,13 @@ pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
 }
 
 /// Shortens the grace period of a restored cluster to `length`, counted from the restore, and returns how much of it
-/// remains. It must still outlast the leases of the lost cluster. Older nodes do not support this call.
-pub async fn shorten_grace_period(options: &ClientOptions, length: Duration) -> Result<Duration, Error> {
+/// remains, or `None` if the cluster was not restored. It must still outlast the leases of the lost cluster. Older
+/// nodes do not support this call.
+pub async fn shorten_grace_period(options: &ClientOptions, length: Duration) -> Result<Option<Duration>, Error> {
     let request = ShortenGracePeriodRequest { length_ms: Some(length.as_millis().try_into().unwrap_or(u64::MAX)) };
     let call = |mut node: ClusterClient| async move { node.shorten_grace_period(request).await };
-    Ok(Duration::from_millis(call_cluster_service(options, CallKind::Idempotent, call).await?.remaining_ms))
+    let response = call_cluster_service(options, CallKind::Idempotent, call).await?;
+    Ok(response.restored.then(|| Duration::from_millis(response.remaining_ms)))
 }
 
 /// Returns the limits of a namespace and their current usage. Without a namespace, returns the limits shared by all

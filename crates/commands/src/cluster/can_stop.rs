@@ -53,6 +53,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     let (wait, clock) = (args.wait.unwrap_or_default(), Clock::system());
     let mut check = StopCheck::new(options.clone(), args.node, !wait.is_zero());
     let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
+    let mut is_first_check = true;
     // Trying the addresses can take seconds, so it must not follow an approval.
     let mut endpoints = EndpointCheck::run(&options).await;
     let (verdict, reason) = loop {
@@ -73,7 +74,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
         stalled_since = is_stalled.then(|| stalled_since.unwrap_or(now));
         // If the cluster has shrunk during the wait, this node may be the next to be removed.
         if verdict == Verdict::Safe
-            || verdict == Verdict::ClusterTooSmall && printed.is_empty()
+            || verdict == Verdict::ClusterTooSmall && is_first_check
             || stalled_since.is_some_and(|since| now.since(since) >= STALL_TIMEOUT)
         {
             break (verdict, reason);
@@ -88,6 +89,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
             output::print_notice(&format!("leasehold: waiting: {reason}"));
             printed = reason;
         }
+        is_first_check = false;
         tokio::time::sleep(POLL_INTERVAL).await;
         if args.node.is_some_and(|node| endpoints.depends_on(node)) {
             endpoints = EndpointCheck::run(&options).await;

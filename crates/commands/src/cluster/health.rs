@@ -17,8 +17,8 @@ pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, 
      broken, or a node does not respond at its address in --endpoints; 69 if the cluster is unreachable or does not \
      serve requests; 65 if a token is required.";
 
-/// How often `--wait` checks the cluster.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often a command that waits for the cluster checks it.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, clap::Args)]
 pub struct HealthArgs {

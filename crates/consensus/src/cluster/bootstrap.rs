@@ -361,7 +361,7 @@ impl Bootstrap {
 }
 
 /// Returns whether the address uses a hostname, which may later resolve to a different host.
-fn is_hostname(address: &str) -> bool {
+pub(crate) fn is_hostname(address: &str) -> bool {
     host_of(address).parse::<std::net::IpAddr>().is_err()
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use leasehold_platform::stop_queue::{self, EntryKind};
+use leasehold_state_machine::StateMachine;
 
 use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
 use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
@@ -92,13 +93,16 @@ impl NodeRemover {
             is_from_member(&response, *id, member).then(|| (*id, Evidence::from(&response)))
         });
         let mut evidence: Vec<_> = join_all(queries).await.into_iter().flatten().collect();
-        let queue =
-            self.stalls.leadership.published.state.read().get_lock(stop_queue::NAMESPACE, stop_queue::LOCK_NAME);
-        let holders = queue.iter().flat_map(|queue| &queue.holders);
-        let entries: Vec<_> = holders.filter_map(|holder| stop_queue::parse_owner(&holder.owner)).collect();
+        let entries = read_stop_queue(&self.stalls.leadership.published.state.read());
         for (id, known) in &mut evidence {
             known.is_approved = id.number() != removed && entries.contains(&(id.number(), EntryKind::Claim));
         }
         evidence
     }
+}
+
+/// Returns the nodes that are approved or waiting to stop.
+pub(crate) fn read_stop_queue(state: &StateMachine) -> Vec<(NodeNumber, EntryKind)> {
+    let queue = state.get_lock(stop_queue::NAMESPACE, stop_queue::LOCK_NAME);
+    queue.iter().flat_map(|queue| &queue.holders).filter_map(|holder| stop_queue::parse_owner(&holder.owner)).collect()
 }

@@ -47,36 +47,40 @@ pub(crate) enum ClockBehindError {
     BeforeBackup { seconds: u64 },
 }
 
+/// What a new cluster starts from.
+#[derive(Clone, Default)]
+enum Origin {
+    #[default]
+    Empty,
+    Restore(Arc<RestoreOptions>),
+    /// `bootstrap-from`, or why its backup cannot be used. It applies only if a node has begun to restore, and not to a
+    /// cluster that a node without that setting has formed.
+    RestoreIfLost(Result<Arc<RestoreOptions>, String>),
+}
+
 /// Builds the bootstrap or restore command, in case this node has to propose it.
 #[derive(Clone, Default)]
 pub(crate) struct BootstrapCommand {
-    restore: Option<Arc<RestoreOptions>>,
-    /// Whether `restore` comes from `bootstrap-from`. It then applies only if a node has begun to restore, and not to a
-    /// cluster that a node without that setting has formed.
-    is_restore_optional: bool,
-    /// Why the backup of `bootstrap-from` cannot be used.
-    backup_problem: Option<String>,
+    origin: Origin,
     requires_tokens: bool,
     drift_max_ppm: u32,
 }
 
 impl BootstrapCommand {
     pub(crate) fn new(options: &NodeOptions) -> Self {
-        let from_backup = |backup| RestoreOptions { backup: Some(backup), grace_period: None };
-        let backup = options.bootstrap_from.clone();
-        Self {
-            backup_problem: backup.clone().and_then(Result::err),
-            restore: options.restore.clone().or(backup.and_then(Result::ok).map(from_backup)).map(Arc::new),
-            is_restore_optional: options.bootstrap_from.is_some(),
-            requires_tokens: options.bootstrap_requires_tokens,
-            drift_max_ppm: options.tuning.drift_max_ppm,
-        }
+        let from_backup = |backup| Arc::new(RestoreOptions { backup: Some(backup), grace_period: None });
+        let origin = match (options.restore.clone(), options.bootstrap_from.clone()) {
+            (Some(restore), _) => Origin::Restore(Arc::new(restore)),
+            (None, Some(backup)) => Origin::RestoreIfLost(backup.map(from_backup)),
+            (None, None) => Origin::Empty,
+        };
+        Self { origin, requires_tokens: options.bootstrap_requires_tokens, drift_max_ppm: options.tuning.drift_max_ppm }
     }
 
     /// Returns the commands of the cluster's first entry. `level` is the highest format level that all initial members
     /// support.
     pub(crate) fn build(&self, cluster: ClusterId, unix: Duration, level: u32) -> Result<Vec<Command>, String> {
-        if let Some(problem) = self.backup_problem.as_ref().filter(|_| cluster.is_restored()) {
+        if let (Origin::RestoreIfLost(Err(problem)), true) = (&self.origin, cluster.is_restored()) {
             return Err(format!("bootstrap-from: {problem}. Correct that, and restart this node"));
         }
         let mut commands =
@@ -91,7 +95,8 @@ impl BootstrapCommand {
     /// Returns the first token and lease number of a cluster that is bootstrapped at Unix time `unix`.
     pub(crate) fn initial_counter(&self, unix: Duration) -> Result<u64, ClockBehindError> {
         let start = counter_from_clock(unix)?;
-        let Some(backup) = self.restore.as_ref().and_then(|restore| restore.backup.as_ref()) else { return Ok(start) };
+        let (Origin::Restore(restore) | Origin::RestoreIfLost(Ok(restore))) = &self.origin else { return Ok(start) };
+        let Some(backup) = &restore.backup else { return Ok(start) };
         let backup_time = Duration::from_secs(backup.created_at_s);
         let Some(elapsed) = unix.checked_sub(backup_time) else {
             return Err(ClockBehindError::BeforeBackup { seconds: (backup_time - unix).as_secs().max(1) });
@@ -103,13 +108,13 @@ impl BootstrapCommand {
 
     fn build_operation(&self, cluster: ClusterId, unix: Duration, level: u32) -> Result<Operation, ClockBehindError> {
         let counter_start = self.initial_counter(unix)?;
-        let Some(restore) = self.restore.as_ref().filter(|_| !self.is_restore_optional || cluster.is_restored()) else {
-            return Ok(Operation::Bootstrap(BootstrapCluster {
-                cluster,
-                counter_start,
-                limits: Limits::default(),
-                level,
-            }));
+        let restore = match &self.origin {
+            Origin::Restore(restore) => restore,
+            Origin::RestoreIfLost(Ok(restore)) if cluster.is_restored() => restore,
+            Origin::Empty | Origin::RestoreIfLost(_) => {
+                let limits = Limits::default();
+                return Ok(Operation::Bootstrap(BootstrapCluster { cluster, counter_start, limits, level }));
+            }
         };
         let backup = restore.backup.as_ref();
         let counter_start =
@@ -223,7 +228,8 @@ mod tests {
             (EARLIEST_VALID_TIME.as_secs() + 100, (EARLIEST_VALID_TIME.as_secs() + 5_000) << 20);
         let backup = Backup { created_at_s, next_number, ..sample_backup() };
         let restore = RestoreOptions { backup: Some(backup), grace_period: None };
-        let command = BootstrapCommand { restore: Some(Arc::new(restore)), drift_max_ppm: 1_000, ..Default::default() };
+        let command =
+            BootstrapCommand { origin: Origin::Restore(Arc::new(restore)), drift_max_ppm: 1_000, ..Default::default() };
         let at = |second| command.initial_counter(Duration::from_secs(second));
         assert_eq!(at(created_at_s), Ok(next_number + (1 << 20)));
         assert_eq!(at(created_at_s + 9), Ok(next_number + (10 << 20)));
@@ -248,8 +254,8 @@ mod tests {
     #[test]
     fn pattern_states_are_restored_only_by_nodes_that_support_them() {
         let backup = Backup { pattern_states: vec![Default::default()], ..sample_backup() };
-        let restore = Some(Arc::new(RestoreOptions { backup: Some(backup), grace_period: None }));
-        let command = BootstrapCommand { restore, ..Default::default() };
+        let restore = Arc::new(RestoreOptions { backup: Some(backup), grace_period: None });
+        let command = BootstrapCommand { origin: Origin::Restore(restore), ..Default::default() };
         let required_level =
             |level| command.build_operation(ClusterId(5), EARLIEST_VALID_TIME, level).unwrap().required_level();
         assert_eq!([5, 6].map(required_level), [3, LEVEL_PATTERN_STATES]);

@@ -353,6 +353,17 @@ mod tests {
     }
 
     #[test]
+    fn lease_is_void_under_a_leader_that_keeps_yielding() {
+        let limits = StallLimits::new(Duration::from_millis(400), Duration::ZERO);
+        let mut timers = StallTimers::default();
+        let verdicts = [(); 5].map(|()| {
+            timers.idle.sample(Some(YieldReason::NoQuorum), false, 0, limits);
+            timers.is_lease_void(limits)
+        });
+        assert_eq!(verdicts, [false, false, false, false, true]);
+    }
+
+    #[test]
     fn catch_up_may_pause_for_longer_while_the_leader_responds() {
         let limits = StallLimits::new(Duration::from_millis(400), Duration::ZERO);
         for (leader_stall, pause, has_advanced) in

@@ -9,10 +9,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_platform::net::host_of;
-use leasehold_platform::{settings, stop_queue};
+use leasehold_platform::settings;
 
 use super::Node;
 use super::status::NodeState;
+use crate::cluster::bootstrap::is_hostname;
+use crate::cluster::remove::read_stop_queue;
 use crate::raft::membership;
 use crate::types::NodeNumber;
 use crate::types::audit::AUDIT_TARGET;
@@ -66,17 +68,14 @@ impl Node {
             return None;
         }
         let (members, health) = instance.query_health().await;
-        let queue = self.state().get_lock(stop_queue::NAMESPACE, stop_queue::LOCK_NAME);
-        let holders = queue.iter().flat_map(|queue| &queue.holders);
-        let stopping: Vec<_> = holders.filter_map(|holder| Some(stop_queue::parse_owner(&holder.owner)?.0)).collect();
+        let stopping: Vec<_> = read_stop_queue(&self.state()).into_iter().map(|(node, _)| node).collect();
         select_surplus_node(&members, &instance.options.peer_address, size, &stopping).filter(|_| health.can_commit())
     }
 }
 
 /// Returns `None` for an IP address.
 fn domain_of(address: &str) -> Option<&str> {
-    let host = host_of(address);
-    host.parse::<std::net::IpAddr>().is_err().then(|| host.split_once('.').map_or("", |(_, domain)| domain))
+    is_hostname(address).then(|| host_of(address).split_once('.').map_or("", |(_, domain)| domain))
 }
 
 /// A waiting node that the quorum can spare gets an approval and stops. Removing another one at that moment could leave

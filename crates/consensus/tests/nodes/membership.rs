@@ -256,6 +256,33 @@ async fn removing_unknown_node_fails_even_after_retry() {
     assert!(unknown.contains("has no node 9"), "{unknown}");
 }
 
+/// Node 3 has missed a change. For all it can tell, node 6 had joined, and a request without a response has removed it.
+#[tokio::test]
+async fn removal_of_a_member_that_the_forwarding_node_never_saw_is_not_reported_as_rejected() {
+    let mut cluster = Cluster::start(5, Tuning::default()).await;
+    cluster.acquire(1, "founded").await;
+    cluster.wait_for_tolerance(1, 2).await;
+    cluster.transfer_leader(1).await;
+    cluster.acquire(3, "under node 1").await;
+    cluster.wait_for_catch_up().await;
+    cluster.stop(3).await;
+    remove_node(&cluster, 1, 5).await.unwrap();
+    assert_stops_as_removed(&mut cluster, 5).await;
+    for id in [2, 4, 1] {
+        cluster.stop(id).await;
+    }
+    cluster.restart(3).await;
+    let node = cluster.nodes[&3].clone();
+    let restart_others = async {
+        cluster.restart(2).await;
+        cluster.restart(4).await;
+    };
+    let (removed, ()) = tokio::join!(node.remove(6, false, deadline_after(TIMEOUT)), restart_others);
+    assert_eq!(removed, Err(RemoveError::OutcomeUnknown));
+    let repeated = remove_node(&cluster, 3, 6).await.unwrap_err().to_string();
+    assert!(repeated.contains("has no node 6"), "{repeated}");
+}
+
 /// openraft rejects a membership change from such a leader, and logs an error for every attempt. The test has one
 /// thread, so that it captures the logs of its own nodes only.
 #[tokio::test]

@@ -175,8 +175,10 @@ impl CallHandler {
             audits = self.begin_override_audits(&client, &operation, time.deadline()).await?;
         }
         let converted = self.run_acquire(validated, time, client).await;
-        let label = |response: &GuardedResponse| if response.result_label() == "ok" { "done" } else { "no_effect" };
-        audits.into_iter().fold(converted, |converted, (_, audit)| audit.finish(converted, label))
+        for (_, audit) in audits {
+            audit.finish_override(converted.as_ref().map(|it| it.result_label() == "ok").map_err(Clone::clone));
+        }
+        converted
     }
 
     async fn run_acquire(

@@ -137,9 +137,11 @@ impl CallHandler {
                 Outcome::Done => self.node.wait_for_catch_up(time.deadline()).await?,
                 other => return Err(CallError::from_outcome(other, "ShortenGracePeriod")),
             }
+            let state = self.node.state();
             // The period lasts through its last millisecond.
-            let remaining_ms = self.node.state().grace_period_left_ms().unwrap_or(0).saturating_sub(1);
-            Ok(v1::ShortenGracePeriodResponse { remaining_ms })
+            let remaining_ms = state.grace_period_left_ms().unwrap_or(0).saturating_sub(1);
+            let restored = remaining_ms > 0 || state.cluster().is_some_and(|cluster| cluster.is_restored());
+            Ok(v1::ShortenGracePeriodResponse { remaining_ms, restored })
         };
         audit.finish(shortened.await, |_| "done")
     }

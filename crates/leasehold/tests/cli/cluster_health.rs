@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use crate::support::{BackgroundProcess, Cluster, eventually, free_address, leasehold, run};
+use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually, free_address, leasehold, run};
 
 #[test]
 fn health_and_can_stop_exit_codes_reflect_node_failures() {
@@ -120,6 +120,12 @@ fn single_node_is_healthy_but_cannot_stop_and_both_checks_need_token() {
         let rejected = run(anonymous.env_remove("LEASEHOLD_SECRET_FILE"));
         assert!(rejected.code == 65 && rejected.stderr.contains("--token-file"), "{rejected:?}");
     }
+}
+
+#[test]
+fn grace_period_of_a_cluster_that_was_never_restored_is_not_reported_as_over() {
+    let cluster = Cluster::start_with_flags(&[]);
+    assert_fails(cluster.run(["cluster", "shorten-grace-period", "0s"]), 65, "was not restored");
 }
 
 #[test]

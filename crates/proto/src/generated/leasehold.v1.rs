@@ -2359,6 +2359,8 @@ pub struct ShortenGracePeriodRequest {
 pub struct ShortenGracePeriodResponse {
     #[prost(uint64, tag = "1")]
     pub remaining_ms: u64,
+    #[prost(bool, tag = "2")]
+    pub restored: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetLimitsRequest {

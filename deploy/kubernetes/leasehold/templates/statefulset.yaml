@@ -121,6 +121,7 @@ spec:
         {{- toYaml . | nindent 8 }}
         {{- end }}
         env:
+        {{- /* NAMESPACE and NODES are for extraArgs. */}}
         - name: NAMESPACE
           valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
         - {name: NODES, value: {{ $own }}-nodes.$(NAMESPACE).svc}

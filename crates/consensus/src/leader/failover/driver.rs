@@ -65,7 +65,7 @@ impl FailoverDriver {
 
     /// Must be called before openraft handles a vote or a pre-vote.
     pub(crate) async fn revoke_void_lease(&self) {
-        let vote = self.vote();
+        let vote = self.leadership.vote();
         if !self.is_plain_raft.load(Ordering::Relaxed) && self.stalls.void_time(vote).is_some() {
             self.revoke_lease(vote).await;
         }
@@ -83,7 +83,7 @@ impl FailoverDriver {
         let lease = timing.scale_timeout(leadership.election_max);
         leadership.leader_contact_age().filter(|age| *age < lease + timing.scale_timeout(margin)).is_some_and(|age| {
             self.revoked_lease.is_renewed(
-                self.vote(),
+                self.leadership.vote(),
                 leadership.published.clock.monotonic().saturating_sub(age),
                 lease,
             )
@@ -113,7 +113,7 @@ impl FailoverDriver {
                     FailoverEvent::Tick
                 }
             };
-            let (vote, view) = (self.vote(), self.view());
+            let (vote, view) = (self.leadership.vote(), self.view());
             if event == FailoverEvent::Tick && failover.should_exit(&view) {
                 let seconds = view.own.disk_stall.as_secs();
                 return StopReason::Fatal(format!("the disk has completed no write for {seconds} s: {DISK_REMEDY}"));
@@ -146,10 +146,6 @@ impl FailoverDriver {
         }
     }
 
-    fn vote(&self) -> Vote {
-        self.leadership.vote()
-    }
-
     fn last_log_id(&self) -> Option<LogId> {
         self.leadership.raft.data_metrics().borrow_watched().last_log
     }
@@ -170,7 +166,7 @@ impl FailoverDriver {
             peers: leadership.recent_evidence(report_age),
             catch_up_index: leadership.catch_up_index().unwrap_or(0),
             leader_contact_age: leadership.leader_contact_age(),
-            void_time: self.stalls.void_time(self.vote()),
+            void_time: self.stalls.void_time(self.leadership.vote()),
             apply_lag: leadership.apply_lag(),
             priority: (!leadership.suspends_priorities()).then_some(self.priority),
             links: &transport.links,
@@ -201,7 +197,10 @@ impl FailoverDriver {
         let (transport, leader) = (&self.leadership.network.transport, vote.leader_id.node_id);
         // A refused connection proves nothing unless the leader has responded at that address before.
         let Some(address) = transport.address_book.verified_address(leader) else { return };
-        if vote.committed && transport.is_connection_refused(&address, probes_max).await && self.vote() == vote {
+        if vote.committed
+            && transport.is_connection_refused(&address, probes_max).await
+            && self.leadership.vote() == vote
+        {
             // Without a quorum the vote stays, and every probe finds the same exit.
             if *self.leader_gone.borrow() != Some(vote) {
                 tracing::info!(leader = leader.number(), "the leader's process has exited");

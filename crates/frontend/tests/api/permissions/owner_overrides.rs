@@ -1,6 +1,6 @@
 //! Every call with which an admin can end the lock of another principal is audited.
 
-use leasehold_frontend::FrontendOptions;
+use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_proto::v1;
 use leasehold_proto::v1::operation::Operation as OperationKind;
 use leasehold_state_machine::Role;
@@ -15,9 +15,12 @@ use crate::server::{Server, acquire_request, expect_granted, release_request, re
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
 const DELETE_IF_OWNER: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end";
+const COUNT_HOLDS: &str = "local count = redis.call('hincrby', KEYS[1], 'thread', ARGV[1])
+    if count == 0 then redis.call('del', KEYS[1]) else redis.call('pexpire', KEYS[1], 60000) end";
 
 fn override_lines(log: &LogCapture, lock: &str) -> Vec<String> {
-    log.audit_lines(lock).into_iter().filter(|line| line.contains("override_owner")).collect()
+    let lock = if lock.ends_with("dapr") { format!("lock||app||{lock}") } else { lock.to_owned() };
+    log.audit_lines(&lock).into_iter().filter(|line| line.contains("override_owner")).collect()
 }
 
 /// Lets `owner` acquire the lock `name`, and `sender` end it in the way `how`.
@@ -31,6 +34,19 @@ async fn end_lock(how: &str, name: &str, number: u64, owner: &Client<'_>, sender
             let header = format!("authorization: Bearer {}\r\n", sender.token);
             let mut socket = WebSocketClient::open_with_headers(sender.server, &header).await.unwrap();
             assert_eq!(socket.call("release", hold).await["released"], true);
+        }
+        return;
+    }
+    if how == "hold count" {
+        for (client, change) in [(owner, "1"), (sender, "-1")] {
+            client.call_redis(&["EVAL", COUNT_HOLDS, "1", name, change]).await.unwrap();
+        }
+        return;
+    }
+    if how == "dapr" {
+        let body = json!({"resourceId": name, "lockOwner": "tester", "expiryInSeconds": 60});
+        for (client, path) in [(owner, "/v1.0-alpha1/lock/store"), (sender, "/v1.0-alpha1/unlock/store")] {
+            client.call_http(path, Some(body.clone())).await.unwrap();
         }
         return;
     }
@@ -63,11 +79,13 @@ async fn end_lock(how: &str, name: &str, number: u64, owner: &Client<'_>, sender
 
 #[tokio::test]
 async fn ending_the_lock_of_another_principal_is_audited_but_ending_ones_own_is_not() {
-    let (log, server) = (LogCapture::install(LevelFilter::INFO), Server::start().await);
+    let log = LogCapture::install(LevelFilter::INFO);
+    let dapr = DaprOptions { stores: vec![DaprStore::with_dev_defaults("store")], ..DaprOptions::default() };
+    let server = Server::start_with(FrontendOptions { dapr, ..FrontendOptions::default() }).await;
     let team = Client::with_new_token(&server, "team", Role::Use, "default").await;
     let alice = Client::with_new_token(&server, "alice", Role::Admin, "default").await;
     let ways = ["release", "stream", "redis", "close", "cancel", "shorten", "convert", "http hold", "websocket hold"];
-    for (number, how) in (1..).step_by(2).zip(ways) {
+    for (number, how) in (1..).step_by(2).zip(ways.into_iter().chain(["hold count", "dapr"])) {
         let (foreign, own) = (format!("foreign {how}"), format!("own {how}"));
         end_lock(how, &foreign, number, &team, &alice).await;
         let lines = override_lines(&log, &foreign);
