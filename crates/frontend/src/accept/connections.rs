@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use super::call_limits::ConnectionInfo;
 use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
 use super::read_throttle::ReadThrottle;
 use super::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
+use super::releases::DeferredEnd;
 use super::request_throttle::OpenCallCounter;
 use super::slots::{ConnectionSlot, ConnectionSlots};
 use super::streaming::StreamingFlag;
@@ -86,6 +88,7 @@ pub(crate) struct Connection {
     slot: Arc<ConnectionSlot>,
     read_throttle: ReadThrottle,
     header_deadline: HeaderDeadline,
+    end: DeferredEnd,
     is_shut_down: bool,
     _gauge_guard: ConnectionGaugeGuard,
 }
@@ -139,6 +142,7 @@ impl Acceptor {
                         slot,
                         read_throttle: ReadThrottle::new(Arc::clone(&self.handler)),
                         header_deadline: HeaderDeadline::new(HEADER_TIMEOUT.min(idle_max)),
+                        end: DeferredEnd::default(),
                         is_shut_down: false,
                         _gauge_guard: self.gauge.track(),
                     };
@@ -217,12 +221,20 @@ impl Connection {
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        if let Some(result) = ready!(self.end.poll_read_end(cx)) {
+            return Poll::Ready(result);
+        }
         let before = buf.filled().len();
         match self.poll_read_throttled(cx, buf) {
             Poll::Ready(result) => {
                 self.header_deadline.record_read(&buf.filled()[before..]);
                 (self.has_recent_read, self.has_received_data) = (true, true);
-                Poll::Ready(result)
+                if result.is_ok() && (buf.filled().len() > before || buf.remaining() == 0) {
+                    return Poll::Ready(result);
+                }
+                self.slot.has_ended.store(true, Ordering::Relaxed);
+                self.end.record_read_end(result.err());
+                self.poll_read(cx, buf)
             }
             Poll::Pending => self.poll_idle(cx),
         }
@@ -232,11 +244,12 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
+        let written = written.map(|result| self.end.hide_write_error(result, || buf.len()));
         self.poll_after_write(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx).map(|result| self.end.hide_write_error(result, || ()))
     }
 
     /// Drains the rest of a rejected request. Closing a socket with unread data resets it, and the client would lose
@@ -263,6 +276,7 @@ impl AsyncWrite for Connection {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
+        let written = written.map(|result| self.end.hide_write_error(result, || bufs.iter().map(|it| it.len()).sum()));
         self.poll_after_write(cx, written)
     }
 

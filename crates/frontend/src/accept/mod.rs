@@ -6,6 +6,7 @@ pub(crate) mod connections;
 pub(crate) mod header_deadline;
 pub(crate) mod read_throttle;
 pub(crate) mod rejections;
+mod releases;
 pub(crate) mod request_throttle;
 pub(crate) mod slots;
 pub(crate) mod streaming;

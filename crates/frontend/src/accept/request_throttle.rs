@@ -17,6 +17,7 @@ use leasehold_state_machine::{Principal, TokenHash};
 
 use super::call_limits::ConnectionInfo;
 use super::connections::Peer;
+use super::releases;
 use super::slots::ConnectionSlot;
 use crate::auth::{QuotaClass, TOKEN_HEADER, bearer_token, find_token, principal_for_token};
 use crate::calls::CallHandler;
@@ -77,8 +78,9 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
     let quota_class =
         if has_proven_secret { QuotaClass::Unrestricted } else { quota_class_of(request.headers(), &calls) };
     let reservation = admit_requests(&calls, slot, quota_class, 1);
+    let slot = Arc::clone(slot);
     if slot.quota_class() != QuotaClass::Unauthenticated {
-        return next.run(request).await;
+        return releases::run(&calls, &slot, request, next).await;
     }
     let (other_calls, call) = (open_calls.0.fetch_add(1, Ordering::Relaxed), OpenCallGuard(open_calls.clone()));
     if other_calls >= OPEN_CALLS_MAX + calls.node().state().anonymous_lease_count() {
@@ -93,7 +95,7 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
         let _open = &call;
         error
     };
-    next.run(request).await.map(|body| Body::new(body.map_err(keep_open)))
+    releases::run(&calls, &slot, request, next).await.map(|body| Body::new(body.map_err(keep_open)))
 }
 
 /// Returns the highest quota class among the credentials in `headers`.

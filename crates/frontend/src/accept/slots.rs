@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::task::Waker;
 
 use futures_util::task::AtomicWaker;
@@ -41,6 +42,8 @@ pub(crate) struct ConnectionSlot {
     id: u64,
     /// Canceling this token closes the connection.
     pub(crate) close_token: CancellationToken,
+    /// Set once the client has closed or reset the connection.
+    pub(super) has_ended: AtomicBool,
     state: Mutex<SlotState>,
     class_change_waker: AtomicWaker,
 }
@@ -84,7 +87,14 @@ impl ConnectionSlots {
         let state =
             SlotState { quota_class: QuotaClass::Unauthenticated, share_permit: None, unauthenticated_requests: 0 };
         let (state, class_change_waker) = (Mutex::new(state), AtomicWaker::new());
-        Some(Arc::new(ConnectionSlot { slots: Arc::clone(self), id, close_token, state, class_change_waker }))
+        Some(Arc::new(ConnectionSlot {
+            has_ended: AtomicBool::new(false),
+            slots: Arc::clone(self),
+            id,
+            close_token,
+            state,
+            class_change_waker,
+        }))
     }
 }
 

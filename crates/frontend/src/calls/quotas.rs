@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::Principal;
+use tokio::sync::Semaphore;
 
 use super::CallHandler;
 use crate::auth::QuotaClass;
@@ -19,9 +20,12 @@ const UNAUTHENTICATED_BURST: Duration = Duration::from_secs(1);
 /// Multiplied by `connections_max`, gives the limit on `Connect` streams and WebSockets that all principals share. A
 /// client normally opens one stream.
 const STREAMS_PER_CONNECTION: usize = 2;
+/// Releases that continue after their unary call was dropped. Further ones are dropped with their call.
+const BACKGROUND_RELEASES_MAX: usize = 16_384;
 
 #[derive(Debug)]
 pub(crate) struct Quotas {
+    pub(crate) background_releases: Arc<Semaphore>,
     pub(crate) stream_shares: FairShares,
     pub(crate) wait_shares: FairShares,
     pub(super) watch_shares: FairShares,
@@ -34,6 +38,7 @@ impl Quotas {
     pub(super) fn new(options: &FrontendOptions) -> Self {
         let streams_max = options.connections_max.saturating_mul(STREAMS_PER_CONNECTION);
         Self {
+            background_releases: Arc::new(Semaphore::new(BACKGROUND_RELEASES_MAX)),
             stream_shares: FairShares::new("principal_streams_max", streams_max),
             wait_shares: FairShares::new("principal_waits_max", options.waits_max),
             watch_shares: FairShares::new("principal_watches_max", options.watches_max),

@@ -7,6 +7,7 @@ mod bad_input;
 mod connect;
 mod conversions;
 mod dapr;
+mod disconnects;
 mod duplicate_requests;
 mod encryption;
 mod failover;

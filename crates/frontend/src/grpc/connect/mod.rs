@@ -17,7 +17,7 @@ mod watches;
 
 use std::sync::Arc;
 
-use futures_util::stream::Stream;
+use futures_util::stream::{Stream, StreamExt};
 use leasehold_consensus::runtime;
 use leasehold_proto::v1;
 use tokio::sync::mpsc;
@@ -47,8 +47,9 @@ pub(crate) fn serve_stream(
     let (sender, responses) = mpsc::channel(QUEUED_MESSAGES_MAX);
     runtime::spawn(async move {
         let mut task = StreamTask::new(calls, client, permit);
-        task.run(requests, sender, stop).await;
-        task.drain_submissions().await;
+        let mut requests = requests.fuse();
+        task.run(&mut requests, sender, stop).await;
+        task.finish(requests).await;
     });
     ReceiverStream::new(responses)
 }

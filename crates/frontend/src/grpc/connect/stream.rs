@@ -131,11 +131,20 @@ impl StreamTask {
         }
     }
 
-    /// Waits for the outcomes of submitted acquires whose responses can no longer be delivered, because the outcomes
-    /// determine which locks to release. All other operations are dropped immediately.
-    pub(super) async fn drain_submissions(mut self) {
-        let mut submissions = std::mem::replace(&mut self.submissions, self.calls.node().new_pipeline());
+    /// Ends a stream whose responses can no longer be delivered. Executes the releases that have arrived, and waits for
+    /// the outcomes of submitted acquires, which determine the locks to release. Drops all other operations at once.
+    pub(super) async fn finish(mut self, mut requests: impl Stream<Item = Result<v1::ConnectRequest, Status>> + Unpin) {
+        let mut rest = Self::new(Arc::clone(&self.calls), self.client, None);
+        std::mem::swap(&mut rest.submissions, &mut self.submissions);
+        let queued = std::mem::take(&mut self.queued_operations);
         drop(self);
+        let unread = std::iter::from_fn(move || requests.next().now_or_never()??.ok()).flat_map(|it| it.operations);
+        for operation in queued.into_iter().chain(unread).take(MESSAGE_OPERATIONS_MAX) {
+            if matches!(operation.operation, Some(Request::Release(_))) {
+                rest.start_operation(operation);
+            }
+        }
+        let submissions = &mut rest.submissions;
         let mut completed = Vec::new();
         while !submissions.is_empty() {
             submissions.wait_for_completions(&mut completed).await;

@@ -1,6 +1,7 @@
 //! Holds over `/v1/connect`.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use futures_util::{SinkExt, StreamExt};
@@ -21,7 +22,12 @@ pub(crate) struct WebSocketClient(WebSocketStream<TcpStream>);
 impl WebSocketClient {
     /// Opens a WebSocket with extra headers. Returns the HTTP status if the upgrade is rejected.
     pub(crate) async fn open_with_headers(server: &Server, headers: &str) -> Result<Self, u16> {
-        let mut stream = connect(server.http_addr).await;
+        Self::open_at(server.http_addr, server, headers).await
+    }
+
+    /// `address` leads to `server`.
+    pub(crate) async fn open_at(address: SocketAddr, server: &Server, headers: &str) -> Result<Self, u16> {
+        let mut stream = connect(address).await;
         // The key and its hash are the example from RFC 6455.
         let upgrade = format!(
             "GET /v1/connect HTTP/1.1\r\nhost: test\r\nconnection: keep-alive, Upgrade\r\nupgrade: WebSocket\r\n\
@@ -47,7 +53,7 @@ impl WebSocketClient {
         Self::open_with_headers(server, "").await.unwrap()
     }
 
-    async fn send(&mut self, requests: impl IntoIterator<Item = (u64, &str, Value)>) {
+    pub(crate) async fn send(&mut self, requests: impl IntoIterator<Item = (u64, &str, Value)>) {
         let requests = requests.into_iter().map(|(n, call, body)| json!({"n": n, "call": call, "body": body}));
         self.0.send(Message::text(Value::from_iter(requests).to_string())).await.unwrap();
     }

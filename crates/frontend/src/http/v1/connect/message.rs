@@ -46,6 +46,10 @@ pub(super) fn parse_requests(message: &[u8]) -> Result<Vec<Request>, serde_json:
 }
 
 impl Request {
+    pub(super) fn is_release(&self) -> bool {
+        matches!(self.call, CallName::Release)
+    }
+
     /// Parses the body. Returns the call's metric label and the operation, or `None` for a ping.
     pub(super) fn into_operation(self) -> Option<(&'static str, Result<Operation, HttpError>)> {
         let fields = || body::parse(self.body.as_deref().map_or("", RawValue::get).as_bytes());

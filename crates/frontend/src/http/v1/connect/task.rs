@@ -83,6 +83,8 @@ struct WebSocketTask {
     futures: FuturesUnordered<BoxFuture<'static, Finished>>,
     /// Number of futures in `futures` that are long polls.
     long_poll_count: usize,
+    /// Number of releases in `submissions`.
+    release_count: usize,
     responses: ResponseBuffer,
 }
 
@@ -95,19 +97,20 @@ pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: Cl
         submissions: calls.node().new_pipeline(),
         futures: FuturesUnordered::new(),
         long_poll_count: 0,
+        release_count: 0,
         responses: ResponseBuffer::default(),
         calls,
         client,
     };
-    let Some(frame) = task.run(&mut socket, stop).await else { return };
-    drop(task);
-    let closing = async {
+    let frame = task.run(&mut socket, stop).await;
+    let closing = async move {
+        let Some(frame) = frame else { return Ok(()) };
         socket.close(Some(frame)).await?;
         while socket.next().await.transpose()?.is_some() {}
         Ok::<(), Error>(())
     };
     // The socket is closed whether or not the client confirms.
-    let _confirmed = timeout(CLOSE_TIMEOUT, closing).await;
+    let (_confirmed, ()) = tokio::join!(timeout(CLOSE_TIMEOUT, closing), task.finish_releases());
 }
 
 /// Rejects a client that may not use a WebSocket, and returns whether it is authenticated. An anonymous client is
@@ -132,7 +135,7 @@ impl WebSocketTask {
     /// Runs the request loop. Returns the close frame to send, or `None` if the connection is broken.
     async fn run(&mut self, socket: &mut WebSocketStream<Transport>, stop: &CancellationToken) -> Option<CloseFrame> {
         let (mut stopped, mut is_stopping) = (pin!(stop.cancelled()), false);
-        let mut completed = Vec::new();
+        let mut completed: Vec<Completion<SingleCommandRequest>> = Vec::new();
         self.send_next_message(socket).await?;
         loop {
             // One reservation at a time, so that a large message cannot delay the renewals of other connections.
@@ -150,6 +153,7 @@ impl WebSocketTask {
             tokio::select! {
                 biased;
                 () = self.submissions.wait_for_completions(&mut completed), if !self.submissions.is_empty() => {
+                    self.release_count -= completed.iter().filter(|(request, _)| request.hold.is_none()).count();
                     completed.drain(..).for_each(|completed| self.finish_command(completed));
                 }
                 Some(finished) = self.futures.next(), if !self.futures.is_empty() => self.finish(finished),
@@ -166,6 +170,26 @@ impl WebSocketTask {
                 && let Some(finished) = self.futures.next().now_or_never().flatten()
             {
                 self.finish(finished);
+            }
+        }
+    }
+
+    /// Executes the releases that were read before the connection ended. An audited one continues by itself.
+    async fn finish_releases(mut self) {
+        self.futures.clear();
+        self.long_poll_count = 0;
+        let releases = self.queued_requests.by_ref().filter(|request| request.is_release() && !self.is_throttled);
+        self.queued_requests = releases.collect::<Vec<_>>().into_iter();
+        let mut completed = Vec::new();
+        loop {
+            self.start_queued(usize::MAX);
+            self.futures.clear();
+            if self.queued_requests.len() == 0 && self.release_count == 0 {
+                return;
+            }
+            if !self.submissions.is_empty() {
+                self.submissions.wait_for_completions(&mut completed).await;
+                self.release_count -= completed.drain(..).filter(|(request, _)| request.hold.is_none()).count();
             }
         }
     }
@@ -261,6 +285,7 @@ impl WebSocketTask {
 
     fn start_release(&mut self, request: SingleCommandRequest, end: Command, time: CallTiming) {
         if !self.calls.may_override_owner(&self.client, &end) {
+            self.release_count += 1;
             return self.submissions.submit(request, self.client.principal, end, time.deadline());
         }
         let submitted = self.calls.spawn_audited(self.client, end, time.deadline());
