@@ -39,6 +39,6 @@ pub fn check_script_keys(keys: &[Bytes]) -> Result<(), CommandRejection> {
     if !keys.iter().any(|key| PREFIXES.iter().any(|prefix| key.starts_with(prefix))) {
         return Ok(());
     }
-    let message = format!("ERR only Redisson's RLock, RFencedLock and RSpinLock are supported. {JAVA_CLIENT_HINT}");
+    let message = format!("only Redisson's RLock, RFencedLock and RSpinLock are supported. {JAVA_CLIENT_HINT}");
     Err(CommandRejection::new("unsupported_type", message))
 }

@@ -126,17 +126,23 @@ impl Evaluation {
 pub struct CommandRejection {
     /// A metric label: `not_understood`, `changes_owner`, `mixed_effects`, `undeclared_key`, `steps`, …
     pub kind: &'static str,
-    /// The error reply, starting with its code ("ERR …").
+    /// The error reply, starting with its code.
     pub message: String,
     /// The bytes of `message` that quote a key or a script literal. `u16` keeps the interpreter's results small.
     quoted: Range<u16>,
 }
 
 impl CommandRejection {
-    /// Creates a rejection from its kind and its error reply.
+    /// Creates a rejection of something that Redis may accept.
     #[must_use]
-    pub fn new(kind: &'static str, message: String) -> Self {
-        Self { kind, message, quoted: 0..0 }
+    pub fn new(kind: &'static str, problem: impl std::fmt::Display) -> Self {
+        Self { kind, message: format!("{} {problem}", crate::ERROR_CODE), quoted: 0..0 }
+    }
+
+    /// Creates a rejection for which Redis, too, replies with `ERR`.
+    #[must_use]
+    pub fn as_in_redis(kind: &'static str, problem: impl std::fmt::Display) -> Self {
+        Self { kind, message: format!("ERR {problem}"), quoted: 0..0 }
     }
 
     /// Marks the first occurrence of `text` in the message as the client's data.

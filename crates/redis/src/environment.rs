@@ -27,14 +27,13 @@ impl Environment {
     /// Converts a Unix time to a positive TTL. For a past time, Redis reports success and deletes the key, so a client
     /// with a slow clock would rely on a lock that it does not hold.
     pub(crate) fn ttl_until(&self, unix_ms: i64) -> CommandResult<i64> {
-        let missing = || CommandRejection::new(NO_CLOCK, "ERR the wall clock was not read".into());
+        let missing = || CommandRejection::new(NO_CLOCK, "the wall clock was not read");
         let ttl_ms =
             unix_ms.saturating_sub(self.arrival_unix_ms.ok_or_else(missing)?).saturating_add(Self::CLOCK_MARGIN_MS);
         if ttl_ms > 0 {
             return Ok(ttl_ms);
         }
-        let message =
-            "ERR the lock would expire in the past: check the clocks of the client and the node, or set a TTL";
-        Err(CommandRejection::new("clock_skew", message.into()))
+        let message = "the lock would expire in the past: check the clocks of the client and the node, or set a TTL";
+        Err(CommandRejection::new("clock_skew", message))
     }
 }

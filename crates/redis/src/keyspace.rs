@@ -180,7 +180,7 @@ impl KeySlot<'_> {
     /// Returns a rejection whose message names this key.
     fn rejection(&self, kind: &'static str, text: &str) -> CommandRejection {
         let key = format!("'{}'", to_printable(self.key));
-        CommandRejection::new(kind, format!("ERR the lock {key} {text}")).quoting(&key)
+        CommandRejection::new(kind, format!("the lock {key} {text}")).quoting(&key)
     }
 }
 

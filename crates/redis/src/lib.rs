@@ -39,6 +39,9 @@ pub use request::{Decoder, ProtocolError, Request};
 pub use script::{Budget, Script, Sha1, sha1};
 pub use transaction::Transaction;
 
+/// The code of an error in place of which Redis may have executed the command. `ERR` would be unsafe: phpredis returns
+/// `false` for it, as for a lock that is held.
+pub const ERROR_CODE: &str = "LEASEHOLD";
 /// The master name, as in Redis's own examples. Most clients require one.
 pub const SENTINEL_MASTER_NAME: &str = "mymaster";
 /// The connection name of `leasehold redis move`. With a colon and the version of a move's record after it, the

@@ -121,7 +121,8 @@ impl ArgumentError {
     /// Returns the text of the error reply.
     pub(crate) fn into_message(self) -> String {
         match self {
-            Self::Invalid(text) | Self::Unsupported(text) => format!("ERR {text}"),
+            Self::Invalid(text) => format!("ERR {text}"),
+            Self::Unsupported(text) => format!("{} {text}", crate::ERROR_CODE),
         }
     }
 }

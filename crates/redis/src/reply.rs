@@ -47,7 +47,12 @@ impl Reply {
         Self::Bulk(Bytes::from(text.into()))
     }
 
-    /// Returns an error with the code `ERR`.
+    /// Returns an error for a command that Redis may accept.
+    pub fn unsupported(text: impl std::fmt::Display) -> Self {
+        Self::Error(format!("{} {text}", crate::ERROR_CODE))
+    }
+
+    /// Returns an error with the code `ERR`, for a command that Redis rejects too.
     pub(crate) fn err(text: impl std::fmt::Display) -> Self {
         Self::Error(format!("ERR {text}"))
     }
@@ -72,7 +77,7 @@ impl Reply {
             Self::Nil | Self::NilArray => out.put_slice(b"_\r\n"),
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
-            Self::Token(_) => write_line(b'-', "ERR internal error: the fencing token is missing", out),
+            Self::Token(_) => write_line(b'-', "LEASEHOLD internal error: the fencing token is missing", out),
             Self::Integer(number) => write_header(b':', number, out),
             Self::Bulk(bytes) => {
                 write_header(b'$', bytes.len(), out);

@@ -21,6 +21,9 @@ impl Request {
     }
 }
 
+/// Redis rejects a longer word too, by default.
+const REDIS_ARG_BYTES_MAX: usize = 512 << 20;
+
 /// Incrementally decodes requests from a connection's bytes.
 ///
 /// The decoder remembers how far it has scanned, so bytes that arrive in small pieces are scanned only once. Between
@@ -34,15 +37,27 @@ pub struct Decoder {
 
 /// An error for input that is not a valid request. The connection is closed after the error reply.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("ERR Protocol error: {problem}")]
+#[error("{code} Protocol error: {problem}")]
 pub struct ProtocolError {
+    code: &'static str,
     /// A description of the problem, including the limit if one was exceeded.
     pub problem: String,
 }
 
 impl ProtocolError {
     fn new(problem: impl Into<String>) -> Self {
-        Self { problem: problem.into() }
+        Self { code: "ERR", problem: problem.into() }
+    }
+
+    /// For a limit that is lower than that of Redis.
+    fn too_large(problem: String) -> Self {
+        Self { code: crate::ERROR_CODE, problem }
+    }
+
+    /// Returns whether the request is well-formed, but exceeds a limit.
+    #[must_use]
+    pub fn is_too_large(&self) -> bool {
+        self.code == crate::ERROR_CODE
     }
 }
 
@@ -128,12 +143,15 @@ impl Decoder {
                 };
                 // Redis ignores null and empty arrays.
                 let Ok(count @ 1..) = usize::try_from(count) else { return Ok(FrameStatus::Empty(after)) };
+                if i32::try_from(count).is_err() {
+                    return Err(ProtocolError::new("invalid multibulk length"));
+                }
                 if self.is_unauthenticated && count > Self::PRE_AUTH_ARGS_MAX {
                     return Err(ProtocolError::new("unauthenticated multibulk length"));
                 }
                 if count > Self::ARGS_MAX {
                     let max = Self::ARGS_MAX;
-                    return Err(ProtocolError::new(format!("invalid multibulk length: at most {max} arguments")));
+                    return Err(ProtocolError::too_large(format!("invalid multibulk length: at most {max} arguments")));
                 }
                 (count, after)
             }
@@ -147,7 +165,8 @@ impl Decoder {
             let Some((length, after)) = Self::parse_length(buffer, offset + 1, "bulk length", "bulk")? else {
                 return incomplete;
             };
-            let length = usize::try_from(length).unwrap_or(usize::MAX);
+            let length = usize::try_from(length).ok().filter(|length| *length <= REDIS_ARG_BYTES_MAX);
+            let length = length.ok_or_else(|| ProtocolError::new("invalid bulk length"))?;
             if self.is_unauthenticated
                 && (length > Self::PRE_AUTH_ARG_BYTES_MAX || after + length > Self::PRE_AUTH_REQUEST_BYTES_MAX)
             {
@@ -155,12 +174,12 @@ impl Decoder {
             }
             if length > Self::ARG_BYTES_MAX {
                 let max = Self::ARG_BYTES_MAX;
-                return Err(ProtocolError::new(format!("invalid bulk length: at most {max} bytes")));
+                return Err(ProtocolError::too_large(format!("invalid bulk length: at most {max} bytes")));
             }
             let end = after + length + 2;
             if end > Self::REQUEST_BYTES_MAX {
                 let max = Self::REQUEST_BYTES_MAX;
-                return Err(ProtocolError::new(format!("invalid bulk length: request exceeds {max} bytes")));
+                return Err(ProtocolError::too_large(format!("invalid bulk length: request exceeds {max} bytes")));
             }
             if buffer.len() < end {
                 return incomplete;

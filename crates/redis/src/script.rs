@@ -74,7 +74,7 @@ impl Script {
     pub fn parse(body: &[u8]) -> Result<Self, CommandRejection> {
         let sha1 = sha1(body);
         if body.len() > Self::BYTES_MAX {
-            let message = format!("ERR script {sha1} exceeds the size limit of {} bytes", Self::BYTES_MAX);
+            let message = format!("script {sha1} exceeds the size limit of {} bytes", Self::BYTES_MAX);
             return Err(CommandRejection::new("script_length", message));
         }
         let main = parser::parse(body).map_err(|ParseError { line, message, literal }| {
@@ -125,7 +125,7 @@ impl Script {
 }
 
 fn unsupported_error(sha1: Sha1, line: u32, message: impl fmt::Display) -> CommandRejection {
-    let message = format!("ERR script {sha1} is not supported: line {line}: {message}");
+    let message = format!("script {sha1} is not supported: line {line}: {message}");
     CommandRejection::new("not_understood", message)
 }
 

@@ -106,7 +106,7 @@ proptest! {
                 // Evaluation is deterministic.
                 prop_assert_eq!(script.evaluate(&keys, &args, &entries), Ok(evaluated));
             }
-            Err(rejection) => prop_assert!(rejection.message.starts_with("ERR "), "{}", rejection.message),
+            Err(rejection) => prop_assert!(rejection.message.starts_with("LEASEHOLD "), "{}", rejection.message),
         }
     }
 

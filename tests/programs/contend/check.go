@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand"
 	"os"
+	"strings"
 	"time"
 )
 
@@ -18,6 +19,12 @@ func Check(so bool, format string, arguments ...any) {
 // Fresh is the name of a lock that nobody has used.
 func Fresh(program string) string {
 	return fmt.Sprintf("%s-%016x", program, rand.Uint64())
+}
+
+// Rejected checks that err contains the error code of a node, and prints a line.
+func Rejected(library string, err error) {
+	Check(err != nil && strings.Contains(err.Error(), "LEASEHOLD "), "%s returned %v", library, err)
+	fmt.Println(library, "returned the error")
 }
 
 // Within is whether low < value ≤ high.

@@ -36,6 +36,16 @@ final class Check {
         throw new AssertionError(kind.getSimpleName() + " was expected");
     }
 
+    /** Prints a line if the action throws the error of a node. */
+    static void rejected(String library, Callable<?> action) {
+        Throwable cause = fails(RuntimeException.class, action);
+        while (cause.getCause() != null) {
+            cause = cause.getCause();
+        }
+        that(cause.getMessage().startsWith("LEASEHOLD "), cause.toString());
+        System.out.println(library + " threw the error");
+    }
+
     /** Runs each check in its own thread, and reports every failure. */
     static void concurrently(List<Callable<Void>> all) throws Exception {
         ExecutorService threads = Executors.newCachedThreadPool();

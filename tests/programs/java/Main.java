@@ -1,9 +1,13 @@
 import java.time.Duration;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
 
+import net.javacrumbs.shedlock.core.LockConfiguration;
+import net.javacrumbs.shedlock.provider.redis.spring.RedisLockProvider;
 import org.springframework.data.redis.core.script.RedisScript;
+import org.springframework.integration.redis.util.RedisLockRegistry;
 
 /**
  * Spring Integration's RedisLockRegistry and ShedLock, unchanged, over Lettuce, on every node. LEASEHOLD_REDIS names the servers.
@@ -11,6 +15,7 @@ import org.springframework.data.redis.core.script.RedisScript;
  * <pre>
  * behaviours   what their documentation says; a line for each that was seen, an error if one was not
  * policies     what works only where the policies of the Redis port allow it
+ * rejected     calls that a node rejects; a line for each that threw the error
  * contend      workers on different nodes contend for few locks until standard input ends
  * cycle        acquires and releases locks until standard input ends, and prints each result
  * </pre>
@@ -31,10 +36,18 @@ final class Main {
         switch (arguments.length == 1 ? arguments[0] : "") {
             case "behaviours" -> behaviours();
             case "policies" -> policies();
+            case "rejected" -> rejected(Server.all().get(0));
             case "contend" -> new Contend(Server.all()).run();
             case "cycle" -> cycle(Server.all().get(0));
-            default -> throw new IllegalArgumentException("usage: Main behaviours|policies|contend|cycle");
+            default -> throw new IllegalArgumentException("usage: Main behaviours|policies|rejected|contend|cycle");
         }
+    }
+
+    private static void rejected(Server server) {
+        Duration tooLong = Duration.ofDays(2);
+        Check.rejected("Spring", new RedisLockRegistry(server.connections, "spring", tooLong).obtain("a")::tryLock);
+        var configuration = new LockConfiguration(Instant.now(), "a", tooLong, Duration.ZERO);
+        Check.rejected("ShedLock", () -> new RedisLockProvider(server.connections).lock(configuration));
     }
 
     private static void cycle(Server server) throws Exception {

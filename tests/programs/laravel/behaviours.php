@@ -1,27 +1,23 @@
 <?php
-// What Laravel's cache locks and scheduler ask of Redis, in commands and scripts of our own that do the same, through phpredis as
-// Laravel uses it, on every node.
+// Laravel's cache locks, unchanged, over phpredis, on every node.
 //
 // LEASEHOLD_REDIS names the servers. Prints a line for each behaviour that was seen; ends with an error at the first that was not.
-// With the argument "policies": what works only where the policies of the Redis port allow it.
+// The argument "policies", "rejected" or "outage" selects the behaviours for that situation.
 
 declare(strict_types=1);
 
-const RELEASE = <<<'LUA'
-if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
-return redis.call('del', KEYS[1])
-LUA;
+use Illuminate\Cache\RedisStore;
+use Illuminate\Container\Container;
+use Illuminate\Redis\RedisManager;
 
+require __DIR__ . '/load.php';
+
+// What Lock::refresh runs in versions that are newer than Debian's.
 const REFRESH = <<<'LUA'
 if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
 if tonumber(ARGV[2]) > 0 then return redis.call('expire', KEYS[1], ARGV[2]) end
 redis.call('persist', KEYS[1])
 return 1
-LUA;
-
-// Of Cache::add, with which onOneServer() keeps a job to one host.
-const ADD = <<<'LUA'
-return redis.call('exists', KEYS[1]) == 0 and redis.call('setex', KEYS[1], ARGV[2], ARGV[1])
 LUA;
 
 const SERVICE = 'LEASEHOLD_BIN';
@@ -33,132 +29,114 @@ function check(bool $so, string $otherwise): void
     }
 }
 
-/** A lock as Cache::lock(name, seconds) makes it; with an owner's name as Cache::restoreLock does. */
-final class Lock
+/** A call that returned false instead would mean that the lock is held, and Laravel would drop a unique job. */
+function throws(string $text, callable $call): void
 {
-    public readonly string $owner;
-
-    public function __construct(
-        private Redis $redis,
-        private string $name,
-        private int $seconds,
-        ?string $owner = null,
-    ) {
-        $this->owner = $owner ?? bin2hex(random_bytes(8));
+    try {
+        $result = $call();
+    } catch (RedisException $error) {
+        check(str_starts_with($error->getMessage(), 'LEASEHOLD ') && str_contains($error->getMessage(), $text), "$error");
+        return;
     }
-
-    public function get(): bool
-    {
-        if ($this->seconds > 0) {
-            return $this->redis->set($this->name, $this->owner, ['NX', 'EX' => $this->seconds]) === true;
-        }
-        return $this->redis->setnx($this->name, $this->owner) === true;
-    }
-
-    public function refresh(?int $seconds = null): bool
-    {
-        return (bool) $this->redis->eval(REFRESH, [$this->name, $this->owner, $seconds ?? $this->seconds], 1);
-    }
-
-    public function release(): bool
-    {
-        return (bool) $this->redis->eval(RELEASE, [$this->name, $this->owner], 1);
-    }
-
-    public function forceRelease(): bool
-    {
-        return (bool) $this->redis->del($this->name);
-    }
+    throw new Exception('the call returned ' . var_export($result, true));
 }
 
-function one_holds_and_another_does_not(Redis $redis, string $name): void
+function refresh(RedisStore $store, string $name, string $owner, int $seconds): bool
 {
-    [$mine, $other] = [new Lock($redis, $name, 20), new Lock($redis, $name, 20)];
+    return (bool) $store->connection()->eval(REFRESH, 1, $name, $owner, $seconds);
+}
+
+function one_holds_and_another_does_not(RedisStore $store, string $name): void
+{
+    [$mine, $other] = [$store->lock($name, 20), $store->lock($name, 20)];
     check($mine->get(), 'a free lock is taken');
     check(!$other->get() && !$mine->get(), 'a held one is taken, by another or by its owner');
-    check($redis->get($name) === $mine->owner, 'its value is its owner');
+    check($store->connection()->get($name) === $mine->owner(), 'its value is its owner');
     check(!$other->release(), 'another releases it');
-    check((new Lock($redis, $name, 20, $mine->owner))->release(), 'another process releases it by its owner');
+    check($store->restoreLock($name, $mine->owner())->release(), 'another process releases it by its owner');
     check(!$mine->release(), 'it is released twice');
     check($mine->get() && $mine->release(), 'it is obtained again');
 }
 
-function a_refresh_sets_the_time_for_the_owner_only(Redis $redis, string $name): void
+function a_refresh_sets_the_time_for_the_owner_only(RedisStore $store, string $name): void
 {
-    [$mine, $other] = [new Lock($redis, $name, 20), new Lock($redis, $name, 60)];
-    check($mine->get() && $mine->refresh(60), 'the owner refreshes');
-    check($redis->ttl($name) > 50, 'the time is set');
-    check($mine->refresh(), 'the owner refreshes');
-    check($redis->ttl($name) <= 20, 'the time of the lock itself is set');
-    check(!$other->refresh(), 'another refreshes');
-    check($mine->release() && !$mine->refresh(), 'what was released is refreshed');
+    $mine = $store->lock($name, 20);
+    check($mine->get() && refresh($store, $name, $mine->owner(), 60), 'the owner refreshes');
+    check($store->connection()->ttl($name) > 50, 'the time is set');
+    check(refresh($store, $name, $mine->owner(), 20), 'the owner refreshes');
+    check($store->connection()->ttl($name) <= 20, 'a shorter time is set');
+    check(!refresh($store, $name, 'another', 60), 'another refreshes');
+    check($mine->release() && !refresh($store, $name, $mine->owner(), 20), 'what was released is refreshed');
 }
 
-function what_ran_out_is_obtained_again(Redis $redis, string $name): void
+function what_ran_out_is_obtained_again(RedisStore $store, string $name): void
 {
-    [$late, $next] = [new Lock($redis, $name, 1), new Lock($redis, $name, 20)];
+    [$late, $next] = [$store->lock($name, 1), $store->lock($name, 20)];
     check($late->get(), 'a free lock is taken');
-    $end = hrtime(true) + 20_000_000_000;
-    while (!$next->get()) {
-        check(hrtime(true) < $end, 'it does not run out');
-        usleep(20_000);
-    }
-    check(!$late->refresh() && !$late->release(), 'what ran out is refreshed or released');
+    check($next->block(20), 'it does not run out');
+    check(!refresh($store, $name, $late->owner(), 1) && !$late->release(), 'what ran out is refreshed or released');
     check($next->release(), 'the owner releases it');
 }
 
-function a_job_runs_on_one_server(Redis $redis, string $name): void
+/** With Cache::add, onOneServer() keeps a job to one host. */
+function a_job_runs_on_one_server(RedisStore $store, string $name): void
 {
-    $add = fn () => $redis->eval(ADD, [$name, 'b:1;', 60], 1);
-    check($add() === true, 'the first server runs it: ' . $redis->getLastError());
-    check($add() === false, 'so does the second');
-    check($redis->ttl($name) > 50, 'it is kept to one server');
+    check($store->add($name, true, 60), 'the first server runs it');
+    check(!$store->add($name, true, 60), 'so does the second');
+    check($store->connection()->ttl($name) > 50, 'it is kept to one server');
 }
 
-/** phpredis gives false for an error: Laravel takes the lock for held. */
-function what_needs_a_policy_is_refused(Redis $redis, string $name): void
+function what_needs_a_policy_throws(RedisStore $store, string $name): void
 {
     if (!getenv(SERVICE)) {
         return;
     }
-    check(!(new Lock($redis, $name, 0))->get(), 'a lock without a time is taken');
-    check(str_contains($redis->getLastError(), 'set-without-ttl'), $redis->getLastError());
-    $lock = new Lock($redis, $name, 20);
-    check($lock->get() && !$lock->forceRelease(), 'a lock is deleted without its owner');
-    check(str_contains($redis->getLastError(), 'del-without-owner-check'), $redis->getLastError());
-    check(!$lock->refresh(0), 'its time is taken away');
-    check(str_contains($redis->getLastError(), 'set-without-ttl'), $redis->getLastError());
+    throws('set-without-ttl', $store->lock($name)->get(...));
+    $lock = $store->lock($name, 20);
+    check($lock->get(), 'a free lock is taken');
+    throws('del-without-owner-check', $lock->forceRelease(...));
+    throws('set-without-ttl', fn () => refresh($store, $name, $lock->owner(), 0));
     check($lock->release(), 'the owner releases it');
 }
 
-function policies_allow_locks_without_a_time_and_forced_releases(Redis $redis, string $name): void
+function policies_allow_locks_without_a_time_and_forced_releases(RedisStore $store, string $name): void
 {
-    $lock = new Lock($redis, $name, 0);
-    check($lock->get(), 'a lock without a time is taken: ' . $redis->getLastError());
-    check($lock->refresh(60) && $redis->ttl($name) <= 60, 'it gets a time: ' . $redis->getLastError());
-    check($lock->refresh(), 'it is refreshed: ' . $redis->getLastError());
-    $left = $redis->ttl($name);
-    check(getenv(SERVICE) ? $left > 60 : $left === -1, "it has the time of a lock without one: $left");
-    check((new Lock($redis, $name, 0))->forceRelease(), 'anybody releases it: ' . $redis->getLastError());
+    [$lock, $redis] = [$store->lock($name), $store->connection()];
+    check($lock->get(), 'a lock without a time is taken');
+    check(refresh($store, $name, $lock->owner(), 60) && $redis->ttl($name) <= 60, 'it gets a time');
+    check(refresh($store, $name, $lock->owner(), 0) && $redis->ttl($name) > 60, 'it gets the time of a lock without one');
+    $store->lock($name)->forceRelease();
     check($redis->exists($name) === 0, 'it is free');
 }
 
-$behaviours = ($argv[1] ?? '') === 'policies' ? ['policies_allow_locks_without_a_time_and_forced_releases'] : [
-    'one_holds_and_another_does_not',
-    'a_refresh_sets_the_time_for_the_owner_only',
-    'what_ran_out_is_obtained_again',
-    'a_job_runs_on_one_server',
-    'what_needs_a_policy_is_refused',
-];
+function too_long_a_time_throws(RedisStore $store, string $name): void
+{
+    throws('ttl_ms', $store->lock($name, 172_800)->get(...));
+}
+
+function an_outage_throws(RedisStore $store, string $name): void
+{
+    throws('', $store->lock($name, 60)->get(...));
+}
+
+$behaviours = match ($argv[1] ?? '') {
+    'policies' => ['policies_allow_locks_without_a_time_and_forced_releases'],
+    'rejected' => ['too_long_a_time_throws'],
+    'outage' => ['an_outage_throws'],
+    '' => [
+        'one_holds_and_another_does_not',
+        'a_refresh_sets_the_time_for_the_owner_only',
+        'what_ran_out_is_obtained_again',
+        'a_job_runs_on_one_server',
+        'what_needs_a_policy_throws',
+    ],
+};
 foreach (explode(',', getenv('LEASEHOLD_REDIS')) as $address) {
     [$host, $port] = explode(':', $address);
-    $redis = new Redis();
-    $redis->connect($host, (int) $port, 8.0);
-    if (getenv('LEASEHOLD_REDIS_PASSWORD')) {
-        $redis->auth(getenv('LEASEHOLD_REDIS_PASSWORD'));
-    }
+    $server = ['host' => $host, 'port' => (int) $port, 'password' => getenv('LEASEHOLD_REDIS_PASSWORD') ?: null];
+    $store = new RedisStore(new RedisManager(new Container(), 'phpredis', ['locks' => $server]), '', 'locks');
     foreach ($behaviours as $behaviour) {
-        $behaviour($redis, 'laravel-' . bin2hex(random_bytes(6)));
+        $behaviour($store, 'laravel-' . bin2hex(random_bytes(6)));
         echo 'Laravel through phpredis ', phpversion('redis'), " $address: $behaviour\n";
     }
 }

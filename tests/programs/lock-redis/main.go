@@ -2,6 +2,7 @@
 // LEASEHOLD_REDIS names the servers.
 //
 //	lock-redis behaviours   what the building block says; a line for each that was seen, an error at the first that was not
+//	lock-redis rejected     a call that a node rejects; a line if it returned the error
 //	lock-redis contend      workers on different nodes contend for few locks until standard input ends
 //	lock-redis sidecar JSON  see runSidecar
 package main
@@ -31,12 +32,16 @@ func main() {
 			behaviours(address)
 			fmt.Printf("lock.redis %s: initialised, locked, unlocked, run out\n", address)
 		}
+	case len(os.Args) == 2 && os.Args[1] == "rejected":
+		request := &lock.TryLockRequest{ResourceID: "a", LockOwner: "me", ExpiryInSeconds: 172_800}
+		_, err := initialised(contend.Addresses()[0]).TryLock(ctx, request)
+		contend.Rejected("lock.redis", err)
 	case len(os.Args) == 2 && os.Args[1] == "contend":
 		run()
 	case len(os.Args) == 3 && os.Args[1] == "sidecar":
 		runSidecar(os.Args[2])
 	default:
-		contend.Check(false, "usage: lock-redis behaviours|contend|sidecar JSON")
+		contend.Check(false, "usage: lock-redis behaviours|rejected|contend|sidecar JSON")
 	}
 }
 

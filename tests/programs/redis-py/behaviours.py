@@ -1,7 +1,7 @@
 """redis.lock.Lock, redis.asyncio.lock.Lock and python-redis-lock, as their documentation says that they behave, on every node.
 
 LEASEHOLD_REDIS names the servers. Prints a line for each behaviour that was seen; ends with an error at the first that was not.
-With the argument "policies": what works only where the policies of the Redis port allow it.
+With the argument "policies": what works only where the policies of the Redis port allow it. With "rejected": calls that it rejects.
 """
 
 import asyncio
@@ -275,6 +275,14 @@ def its_scripts_need_not_be_loaded(client):
     assert not native.BINARY or all(client.script_exists(*names)), names
 
 
+def too_long_a_time_raises(client):
+    assert str(raises(ResponseError, client.lock(fresh(), timeout=172_800).acquire)).startswith("LEASEHOLD ")
+
+
+def too_long_a_time_raises_in_python_redis_lock(client):
+    assert str(raises(ResponseError, redis_lock.Lock(client, fresh(), expire=172_800).acquire)).startswith("LEASEHOLD ")
+
+
 SYNC = [
     its_scripts_need_not_be_loaded,
     one_holds_and_another_does_not,
@@ -292,6 +300,8 @@ SYNC = [
 ASYNC = [async_locks_behave_alike, async_tasks_take_turns, async_pipeline_takes_several]
 if sys.argv[1:] == ["policies"]:
     SYNC, ASYNC = [policies_allow_a_lock_without_a_time], []
+if sys.argv[1:] == ["rejected"]:
+    SYNC, ASYNC = [too_long_a_time_raises, too_long_a_time_raises_in_python_redis_lock], []
 
 
 async def on_loop(host, port, protocol):

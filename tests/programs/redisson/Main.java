@@ -1,6 +1,7 @@
 import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
+import java.util.concurrent.TimeUnit;
 
 import org.redisson.config.Config;
 
@@ -9,6 +10,7 @@ import org.redisson.config.Config;
  *
  * <pre>
  * behaviours   checks the documented behaviours, and prints a line for each
+ * rejected     makes a call that a node rejects, and prints a line if it threw the error
  * contend      contends for a few locks until standard input ends
  * cycle        acquires and releases locks until standard input ends, and prints each result
  * move         holds and contends for locks until standard input ends, while they move between servers
@@ -23,10 +25,14 @@ final class Main {
         });
         switch (arguments.length == 1 ? arguments[0] : "") {
             case "behaviours" -> behaviours();
+            case "rejected" -> {
+                var lock = Server.all().get(0).connect(new Config()).getLock("a");
+                Check.rejected("Redisson", () -> lock.tryLock(0, 2, TimeUnit.DAYS));
+            }
             case "contend" -> new Contend(Server.all().get(0)).run();
             case "cycle" -> cycle(Server.all().get(0));
             case "move" -> new Move(Server.all().get(0)).run();
-            default -> throw new IllegalArgumentException("usage: Main behaviours|contend|cycle|move");
+            default -> throw new IllegalArgumentException("usage: Main behaviours|rejected|contend|cycle|move");
         }
         System.exit(0);
     }

@@ -133,6 +133,20 @@ async function anotherDatabaseSharesNoLocks(client) {
   apart.disconnect();
 }
 
+async function tooLongATimeIsNotReportedAsLocked(client) {
+  const error = await new Redlock([client], ONCE).acquire([fresh()], 172_800_000).catch((error) => error);
+  const [reason] = (await error.attempts[0]).votesAgainst.values();
+  assert.match(reason.message, /^LEASEHOLD /);
+}
+
+async function versionFourEmitsTheError(client) {
+  const redlock = new Redlock4([client], ONCE);
+  const emitted = once(redlock, "clientError");
+  await assert.rejects(redlock.lock(fresh(), 172_800_000));
+  assert.match((await emitted)[0].message, /^LEASEHOLD /);
+}
+
+const REJECTED = [tooLongATimeIsNotReportedAsLocked, versionFourEmitsTheError];
 const BEHAVIOURS = [
   oneHoldsAndAnotherDoesNot,
   severalAreTakenTogetherOrNotAtAll,
@@ -148,7 +162,7 @@ async function main() {
   for (const { host, port } of native.addresses()) {
     const client = new Redis({ host, port, password: native.PASSWORD, lazyConnect: true });
     await Promise.all([once(client, "ready"), client.connect()]);
-    for (const behaviour of BEHAVIOURS) {
+    for (const behaviour of process.argv[2] === "rejected" ? REJECTED : BEHAVIOURS) {
       await behaviour(client);
       console.log(`redlock ${host}:${port}: ${behaviour.name}`);
     }

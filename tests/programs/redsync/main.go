@@ -1,6 +1,7 @@
 // The Go libraries redsync and redislock, unchanged, over go-redis, on every node. LEASEHOLD_REDIS names the servers.
 //
 //	redsync behaviours   what their documentation says; a line for each that was seen, an error at the first that was not
+//	redsync rejected     calls that a node rejects; a line for each that returned the error
 //	redsync contend      workers on different nodes contend for few locks until standard input ends
 //	redsync cycle        acquires and releases unused locks until standard input ends
 //	redsync tls          the same libraries over TLS
@@ -8,7 +9,11 @@ package main
 
 import (
 	"os"
+	"time"
 
+	"github.com/bsm/redislock"
+	"github.com/go-redsync/redsync/v4"
+	"github.com/go-redsync/redsync/v4/redis/goredis/v9"
 	"github.com/redis/go-redis/v9"
 
 	"leasehold.test/contend"
@@ -25,6 +30,11 @@ func main() {
 				contend.Check(client.Close() == nil, "the client does not close")
 			}
 		}
+	case len(os.Args) == 2 && os.Args[1] == "rejected":
+		client := redis.NewClient(&redis.Options{Addr: contend.Addresses()[0]})
+		contend.Rejected("redsync", mutex(redsync.New(goredis.NewPool(client)), "a", 48*time.Hour).TryLock())
+		_, err := redislock.New(client).Obtain(ctx, "a", 48*time.Hour, nil)
+		contend.Rejected("redislock", err)
 	case len(os.Args) == 2 && os.Args[1] == "contend":
 		run()
 	case len(os.Args) == 2 && os.Args[1] == "cycle":
@@ -32,6 +42,6 @@ func main() {
 	case len(os.Args) == 2 && os.Args[1] == "tls":
 		overTLS()
 	default:
-		contend.Check(false, "usage: redsync behaviours|contend|cycle|tls")
+		contend.Check(false, "usage: redsync behaviours|rejected|contend|cycle|tls")
 	}
 }

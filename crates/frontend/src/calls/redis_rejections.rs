@@ -17,7 +17,7 @@ use crate::auth::ClientContext;
 const NAME_BYTES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 512;
 
-/// A Redis command that was rejected by a policy, or because it is not supported.
+/// A Redis command that was rejected for a reason that a retry cannot cure.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RedisRejection<'a> {
     pub(crate) namespace: &'a str,
@@ -38,7 +38,7 @@ impl CallHandler {
         let RedisRejection { namespace, client_name, library, peer, kind, command, message } = rejection;
         let [client_name, library, command] =
             [client_name, library, command].map(|name| truncated(name, NAME_BYTES_MAX));
-        let message = truncated(message.strip_prefix("ERR ").unwrap_or(message), MESSAGE_BYTES_MAX);
+        let message = truncated(message, MESSAGE_BYTES_MAX);
         let rejection = RedisRejection { client_name, library, command, message, ..rejection };
         let should_log = self.redis_rejections.lock().record(rejection, Clock::system().monotonic());
         if should_log {

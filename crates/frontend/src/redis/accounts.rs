@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_state_machine::{AccessEntry, Principal, RedisSender, TokenHash};
+use leasehold_state_machine::{AccessEntry, Principal, REDIS_DATABASE_MAX, RedisSender, TokenHash};
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::auth::{PasswordPrincipal, QuotaClass, has_token_prefix};
@@ -73,6 +73,11 @@ impl Account {
             }
         };
         is_covered.then(|| Self { database, namespace: namespace.to_owned(), ..self.clone() })
+    }
+
+    /// Returns this account with each database other than 0 that it can select.
+    pub(super) fn mapped_databases(&self, calls: &CallHandler) -> impl Iterator<Item = Self> {
+        (1..=REDIS_DATABASE_MAX).filter_map(|database| self.with_database(calls, database.cast_signed()))
     }
 
     /// Returns whether this node's state still maps the selected database to this account's namespace.

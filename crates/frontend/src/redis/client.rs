@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use leasehold_redis::{
-    Command, Protocol, Reply, Request, SENTINEL_MASTER_NAME, ScriptCommand, Sha1, Subscription, parse,
+    Command, CommandRejection, Protocol, Reply, Request, SENTINEL_MASTER_NAME, ScriptCommand, Sha1, Subscription, parse,
 };
 use leasehold_state_machine::{HolderSummary, Principal, RedisSender};
 
@@ -280,7 +280,7 @@ impl RedisClient {
              Sentinel with the master name '{SENTINEL_MASTER_NAME}'",
             command.name()
         );
-        Err(CommandError::rejected("sentinel_port", problem))
+        Err(CommandRejection::as_in_redis("sentinel_port", problem).into())
     }
 
     /// Rejects most commands from a RESP2 subscriber, because RESP2 cannot distinguish replies from published messages.
@@ -315,10 +315,7 @@ impl RedisClient {
     }
 
     async fn handle_watch(&mut self, server: &RedisServer, account: &Account, keys: &[Bytes]) -> Result<Reply> {
-        let keys = match self.transactions.keys_to_watch(keys) {
-            Ok(keys) => keys,
-            Err(reply) => return Ok(reply),
-        };
+        let keys = self.transactions.keys_to_watch(keys)?;
         let context = self.command_context(server, account, &[]).await;
         context.identity.count_if_anonymous();
         let holders =
@@ -355,12 +352,19 @@ impl RedisClient {
     }
 
     /// Fails a health check while the client's namespace is closed. It must not wait for a leader, so it may be stale.
+    ///
+    /// A Sentinel connection never selects a database, so database 0 passes if the client could select an open one.
     fn check_open(&self, server: &RedisServer, account: &Account) -> Result<()> {
         if self.port_kind == PortKind::Sentinel || self.quota_class(server) == auth::QuotaClass::Unauthenticated {
             return Ok(());
         }
-        let state = server.calls.node().state();
-        Ok(state.check_open_to(self.sender(account), &account.namespace).map_err(CallError::from)?)
+        let check =
+            |account: &Account| server.calls.node().state().check_open_to(self.sender(account), &account.namespace);
+        let has_open_database = || account.mapped_databases(&server.calls).any(|other| check(&other).is_ok());
+        match check(account) {
+            Err(closed) if account.database != 0 || !has_open_database() => Err(CallError::from(closed).into()),
+            _ => Ok(()),
+        }
     }
 
     /// Starts a command's timing and resolves the client's identity, for a command that requires authorization.

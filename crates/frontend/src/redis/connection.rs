@@ -164,6 +164,7 @@ impl RedisConnection {
                     break;
                 }
                 Some(Err(error)) => {
+                    client.report_protocol_error(&self.server, &error);
                     Reply::Error(error.to_string()).encode(client.protocol, &mut self.output);
                     self.flush().await?;
                     return Ok(false);

@@ -1,8 +1,8 @@
 //! Error replies to Redis clients.
 //!
-//! The error code is `ERR`, `EXECABORT` for a discarded transaction, `NOSCRIPT` for an unknown script, or one of the
-//! authentication and permission codes. Do not use Redis's other codes, because some clients react to them
-//! automatically:
+//! The error code is [`ERROR_CODE`], `ERR` where Redis replies with it too, `EXECABORT` for a discarded transaction,
+//! `NOSCRIPT` for an unknown script, or one of the authentication and permission codes. Do not use Redis's other codes,
+//! because some clients react to them automatically:
 //!
 //! - go-redis retries a command up to three times on LOADING, READONLY, CLUSTERDOWN, MASTERDOWN and TRYAGAIN.
 //! - redis-py drops the connection on LOADING.
@@ -11,7 +11,7 @@
 //! help, because the node has already waited for a leader until the call's deadline. The exceptions are for commands that
 //! were not executed: in [`super::drain`], and in a closed namespace, where a proxy is about to lead to the other side.
 
-use leasehold_redis::{CommandRejection, Reply};
+use leasehold_redis::{CommandRejection, ERROR_CODE, Reply};
 use leasehold_state_machine::{DenialReason, Rejection};
 
 use crate::error::{CallError, status};
@@ -40,7 +40,7 @@ impl From<CommandRejection> for CommandError {
 
 impl CommandError {
     pub(super) fn rejected(kind: &'static str, message: impl std::fmt::Display) -> Self {
-        Self::Rejected(CommandRejection::new(kind, format!("ERR {message}")))
+        Self::Rejected(CommandRejection::new(kind, message))
     }
 
     /// Builds the error reply. For `EXEC`, the code is `EXECABORT` if the transaction definitely had no effect.
@@ -56,7 +56,7 @@ impl CommandError {
                 );
                 let code = match error.denial_reason() {
                     None if matches!(error, CallError::Rejected(Rejection::ClosedToRedis { .. })) => "TRYAGAIN",
-                    None => "ERR",
+                    None => ERROR_CODE,
                     Some(DenialReason::TokenRequired) => "NOAUTH",
                     Some(DenialReason::UnknownToken) => "WRONGPASS",
                     Some(DenialReason::MissingRole { .. } | DenialReason::NotOwner | DenialReason::SecretRequired) => {
@@ -74,7 +74,12 @@ impl CommandError {
 /// Formats the error for an `EXEC` that was discarded because one of its commands failed with `error`. Clients match on
 /// the code.
 pub(super) fn exec_abort_message(error: &str) -> String {
-    format!("EXECABORT Transaction discarded because of: {}", error.strip_prefix("ERR ").unwrap_or(error))
+    format!("EXECABORT Transaction discarded because of: {}", without_code(error))
+}
+
+/// Removes a general error code, which adds nothing to the text.
+pub(super) fn without_code(error: &str) -> &str {
+    error.split_once(' ').filter(|(code, _)| ["ERR", ERROR_CODE].contains(code)).map_or(error, |(_, text)| text)
 }
 
 /// Returns the error for an unknown script digest, which prompts clients to send the script body.

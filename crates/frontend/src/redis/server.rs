@@ -41,7 +41,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Sent when the connection limit is reached. The wording matches Redis.
 const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
 /// Sent to new connections while this node has lost contact with its cluster.
-const NO_LEADER_REPLY: &[u8] = b"-ERR this node has no leader: connect to another node\r\n";
+const NO_LEADER_REPLY: &[u8] = b"-LEASEHOLD this node has no leader: connect to another node\r\n";
 /// Idle time before the kernel sends TCP keepalive probes. The node never closes idle connections, because lock
 /// libraries keep them pooled for hours without pinging.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);

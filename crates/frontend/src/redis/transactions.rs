@@ -149,9 +149,9 @@ impl TransactionState {
     }
 
     /// Returns the keys of a `WATCH` command that are not already watched.
-    pub(super) fn keys_to_watch(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>, Reply> {
+    pub(super) fn keys_to_watch(&mut self, keys: &[Bytes]) -> Result<Vec<Bytes>> {
         if self.queue.is_some() {
-            return Err(Reply::Error("ERR WATCH inside MULTI is not allowed".into()));
+            return Err(CommandRejection::as_in_redis("in_transaction", "WATCH inside MULTI is not allowed").into());
         }
         let mut new: Vec<Bytes> = Vec::new();
         for key in keys {
@@ -165,7 +165,8 @@ impl TransactionState {
             new.truncate(1);
             self.unwatch();
             self.watch(new, None);
-            return Err(Reply::Error(format!("ERR a connection can watch at most {WATCHED_KEYS_MAX} keys")));
+            let problem = format!("a connection can watch at most {WATCHED_KEYS_MAX} keys");
+            return Err(CommandError::rejected("transaction_length", problem));
         }
         Ok(new)
     }
@@ -229,7 +230,7 @@ impl CommandQueue {
             Ok(Command::Select | Command::SelectNonZero(_) | Command::Unwatch) => {
                 self.transaction.add_reply(Reply::ok())
             }
-            Ok(_) => return Ok(Reply::Error("ERR Command not allowed inside a transaction".into())),
+            Ok(_) => return Err(CommandError::rejected("in_transaction", "Command not allowed inside a transaction")),
             Err(error) => return Ok(error.into()),
         }
         Ok(Reply::Status("QUEUED".into()))

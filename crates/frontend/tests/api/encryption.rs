@@ -112,7 +112,7 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     let rejected = send_plaintext(server.http_addr, &request).await;
     assert!(rejected.starts_with("HTTP/1.1 403") && rejected.contains("use https://"), "{rejected}");
     let rejected = send_plaintext(server.redis_addr, "PING\r\n").await;
-    assert!(rejected.starts_with("-ERR") && rejected.contains("rediss://"), "{rejected}");
+    assert!(rejected.starts_with("-LEASEHOLD") && rejected.contains("rediss://"), "{rejected}");
     let rejected = server.lock_client().get(leasehold_proto::v1::GetRequest::default()).await.unwrap_err();
     assert!(leasehold_platform::net::is_tls_required(&rejected), "{rejected:?}");
 

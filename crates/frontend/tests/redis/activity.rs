@@ -166,7 +166,7 @@ async fn rate_limit_rejects_redis_polling_but_not_reentry_on_a_lagging_node() {
         }
     })
     .await;
-    assert!(reply.expect_error().starts_with("ERR 'app' has reached its rate limit"), "{reply:?}");
+    assert!(reply.expect_error().starts_with("LEASEHOLD 'app' has reached its rate limit"), "{reply:?}");
 
     cluster.follower.link.send_replace(LinkState::Slow);
     assert_eq!(first.eval(LOCK, &["nested"], &["me"]).await, Value::Integer(1));

@@ -11,7 +11,7 @@ use crate::resp::{RespClient, Value, bulk, encode_line, ok, start_and_connect, s
 use crate::server::{Server, eventually, http_get};
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
-const WRONG_DATABASE_ERROR: &str = "ERR this connection selected database 3, so nothing was done";
+const WRONG_DATABASE_ERROR: &str = "LEASEHOLD this connection selected database 3, so nothing was done";
 
 async fn change_map(server: &Server, change: fn(Setting) -> ChangeSetting, database: u32, namespace: &str) {
     let change = Operation::ChangeSetting(change(Setting::RedisDatabase { database, namespace: namespace.into() }));
@@ -112,7 +112,7 @@ async fn select_stays_within_namespaces_of_credential() {
     let mut client = RespClient::connect_to(&server).await;
     for (password, other, own) in [("sesame", 3, 2), ("lht_worker", 2, 3)] {
         assert_eq!(client.call(&format!("AUTH {password}")).await, ok());
-        assert!(client.call(&format!("SELECT {other}")).await.expect_error().starts_with("ERR DB index"));
+        assert!(client.call(&format!("SELECT {other}")).await.expect_error().starts_with("LEASEHOLD DB index"));
         assert_eq!(client.call(&format!("SELECT {own}")).await, ok());
         assert_eq!(client.call("SET k me NX PX 60000").await, ok());
     }

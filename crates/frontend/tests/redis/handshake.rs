@@ -16,7 +16,7 @@ async fn resp2_connection_commands_are_supported() {
     assert_eq!(client.call("PING hello").await, bulk("hello"));
     assert_eq!(client.call("ECHO hello").await, bulk("hello"));
     assert_eq!(client.call("SELECT 0").await, ok());
-    assert!(client.call("SELECT 1").await.expect_error().starts_with("ERR DB index"));
+    assert!(client.call("SELECT 1").await.expect_error().starts_with("LEASEHOLD DB index"));
     assert_eq!(client.call("CLIENT SETINFO LIB-NAME redis-py").await, ok());
     assert_eq!(client.call("CLIENT SETINFO LIB-VER 5.0.0").await, ok());
     assert_eq!(client.call("CLIENT GETNAME").await, Value::Nil);
@@ -32,7 +32,7 @@ async fn resp2_connection_commands_are_supported() {
         "unsupported subcommand"
     );
     assert!(matches!(client.call("COMMAND").await, Value::Array(commands) if commands.len() > 20));
-    assert!(client.call("FLUSHALL").await.expect_error().starts_with("ERR unknown command"));
+    assert!(client.call("FLUSHALL").await.expect_error().starts_with("LEASEHOLD unknown command"));
 }
 
 #[tokio::test]

@@ -65,7 +65,7 @@ async fn set_cannot_change_owner_of_held_lock() {
     let (_server, mut client) = start_and_connect().await;
     client.call("SET k me NX PX 60000").await;
     for rejected in ["SET k you XX PX 60000", "SET k you PX 60000"] {
-        assert!(client.call(rejected).await.expect_error().starts_with("ERR"), "{rejected}");
+        assert!(client.call(rejected).await.expect_error().starts_with("LEASEHOLD"), "{rejected}");
     }
     assert_eq!(client.call("GET k").await, bulk("me"));
 }
@@ -92,13 +92,12 @@ async fn invalid_key_owner_or_ttl_is_rejected_with_limit() {
         (vec![b"SET", b"a\nb", b"v", b"NX", b"PX", b"1000"], "'a\\nb'"),
         (vec![b"GET", b""], "key: must not be empty"),
         (vec![b"GET", long.as_bytes()], "key: must be at most 512 bytes long, not 600"),
-        (vec![b"SET", b"k", b"v", b"NX", b"PX", b"50"], "ttl_ms: 50"),
         (vec![b"SET", b"k", b"v", b"NX", b"EX", b"900000"], "ttl_ms: 900000000"),
         (vec![b"SET", b"k", long.as_bytes(), b"NX", b"PX", b"1000"], "owner: must be at most 256 bytes long, not 600"),
     ] {
         let rejected = client.call_args(&words).await;
         assert!(
-            rejected.expect_error().starts_with("ERR ") && rejected.expect_error().contains(expected),
+            rejected.expect_error().starts_with("LEASEHOLD ") && rejected.expect_error().contains(expected),
             "{expected}: {rejected:?}"
         );
     }
@@ -112,6 +111,14 @@ async fn invalid_key_owner_or_ttl_is_rejected_with_limit() {
     assert_eq!(client.call("SET k v XX PX 50").await, ok());
     let left = client.call("PTTL k").await.expect_integer();
     assert!((-2..=100).contains(&left), "{left} ms are left");
+}
+
+#[tokio::test]
+async fn ttl_below_the_minimum_is_rounded_up() {
+    let (server, mut client) = start_and_connect().await;
+    assert_eq!(client.call("SET k v NX PX 1").await, ok());
+    let holder = server.get_lock("k").await.holders.remove(0);
+    assert!((50..=101).contains(&holder.left_ms), "{holder:?}");
 }
 
 #[tokio::test]

@@ -20,7 +20,7 @@ async fn lock_commands_return_generic_error_without_quorum() {
         client.call("PTTL k").await,
         client.eval(release, &["k"], &["me"]).await,
     ] {
-        assert!(rejected.expect_error().starts_with("ERR no leader"), "{rejected:?}");
+        assert!(rejected.expect_error().starts_with("LEASEHOLD no leader"), "{rejected:?}");
         assert!(rejected.expect_error().contains("unreachable: node 2 at 127.0.0.1:1"), "{rejected:?}");
     }
     assert_eq!(client.call("PING").await, Value::Status("PONG".into()), "the connection stays open");

@@ -22,18 +22,31 @@ async fn persistent_rejections_are_reported_without_arguments() {
         ("DEL secret", "del_without_owner_check"),
         ("SETNX secret2 secret", "set_without_ttl"),
         ("SETEX secret 60 secret6", "changes_owner"),
-        ("GEOPOS secret", "unknown_command"),
+        ("FLUSHDB", "unknown_command"),
         ("SET secret secret KEEPTTL", "unsupported_option"),
         ("MSETNX secret4 a secret5 b", "different_values"),
         ("INCR secret3", "incr"),
         ("EVAL 'secret' 0", "not_understood"),
         ("EVAL redis.call('get','secret') 0", "undeclared_key"),
+        ("SET secret7 secret NX EX 172800", "invalid_ttl"),
+        ("EVAL redis.call('setex',KEYS[1],0,'secret') 1 secret7", "script_error"),
+        ("SETEX secret7 0 secret", "syntax"),
+        (&format!("GET {}", "secret".repeat(100)), "invalid_key"),
+        (&format!("PSETEX secret7 1000 {}", "secret".repeat(100)), "invalid_arguments"),
         ("SELECT 1", "another_database"),
     ];
     // One write, so that the key commands are pipelined.
     client.send(&cases.map(|(line, _)| encode_line(line)).concat()).await;
-    for _ in cases {
-        client.read_reply().await.expect_error();
+    for (line, kind) in cases {
+        let reply = client.read_reply().await;
+        assert!(
+            reply.expect_error().starts_with(if ["syntax", "script_error"].contains(&kind) {
+                "ERR "
+            } else {
+                "LEASEHOLD "
+            }),
+            "{line}: {reply:?}"
+        );
     }
     let entries = reported(&server).await;
     for (line, kind) in cases {
@@ -64,10 +77,13 @@ async fn arguments_do_not_affect_classification_or_redaction() {
     let (server, mut client) = start_and_connect().await;
     client.send(b"EXPIRE k 1 \"secret not supported\"\r\n").await;
     client.read_reply().await.expect_error();
-    assert_eq!(reported(&server).await, []);
+    client.call_args(&[b"GET", b"secret\nb"]).await.expect_error();
+    let entries = reported(&server).await;
+    assert!(entries.iter().map(|entry| &entry.kind).eq(["invalid_key", "syntax"]), "{entries:?}");
+    assert!(entries.iter().all(|entry| !entry.message.contains("secret")), "{entries:?}");
     for (script, literal) in [("7secret", "secret"), ("1234.5", "1234.5"), ("return(1'secret')", "secret")] {
         assert!(client.call(&format!("EVAL {script} 0")).await.expect_error().contains(literal));
-        let message = reported(&server).await.remove(0).message;
+        let message = reported(&server).await.remove(1).message;
         assert!(message.contains("(redacted)") && !message.contains(literal), "{message}");
     }
 }

@@ -80,7 +80,10 @@ async fn unsupported_script_is_rejected_without_side_effects() {
         "redis.call('set', KEYS[1], ARGV[1], 'PX', 60000) redis.call('hset', KEYS[1], 'field', 'hello') return 1";
     let digest = leasehold_redis::sha1(body.as_bytes()).to_string();
     let rejected = client.eval(body, &["k"], &["me"]).await;
-    assert!(rejected.expect_error().starts_with("ERR") && rejected.expect_error().contains(&digest), "{rejected:?}");
+    assert!(
+        rejected.expect_error().starts_with("LEASEHOLD") && rejected.expect_error().contains(&digest),
+        "{rejected:?}"
+    );
     let loaded = client.call_args(&[b"SCRIPT", b"LOAD", b"this is no program"]).await;
     assert!(loaded.expect_error().contains(&leasehold_redis::sha1(b"this is no program").to_string()), "{loaded:?}");
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));

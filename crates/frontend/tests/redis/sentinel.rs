@@ -84,7 +84,7 @@ async fn leaderless_node_disconnects_clients() {
     assert_eq!(client.call("ROLE").await, master_role_reply());
     assert!(client.is_closed().await);
     let rejected = RespClient::connect_to(&server).await.read_reply().await;
-    assert_eq!(rejected.expect_error(), "ERR this node has no leader: connect to another node");
+    assert_eq!(rejected.expect_error(), "LEASEHOLD this node has no leader: connect to another node");
 }
 
 /// If the connection stayed open, the client's pool would reuse it, and the next command would time out too.

@@ -108,7 +108,8 @@ async fn rejected_command_aborts_transaction() {
     {
         let (replies, executed) = run_transaction(&mut client, &["SET k me NX PX 60000", rejected, "PING"]).await;
         assert_eq!((&replies[0], &replies[2]), (&queued_reply(), &queued_reply()));
-        assert!(replies[1].expect_error().starts_with("ERR "), "{rejected}: {replies:?}");
+        let code = if rejected.starts_with("GET") || rejected.starts_with("SET") { "ERR " } else { "LEASEHOLD " };
+        assert!(replies[1].expect_error().starts_with(code), "{rejected}: {replies:?}");
         assert_eq!(executed.expect_error(), EXECABORT_ERROR, "{rejected}");
         assert_eq!(client.call("EXISTS k").await, Value::Integer(0), "{rejected}");
     }
@@ -118,7 +119,7 @@ async fn rejected_command_aborts_transaction() {
         (["SET k me NX PX 60000", "SET held you PX 60000"], "held by another owner"),
         (["PING", "DEL held"], "without comparing its owner"),
         (["PING", "SETNX k me"], "without a TTL"),
-        (["PING", "SET k me NX PX 5"], "ttl_ms: 5"),
+        (["PING", "SET k me NX EX 900000"], "ttl_ms: 900000000"),
         (["SET k me NX PX 60000", "EXPIRE k 900000"], "ttl_ms: 900000000"),
     ] {
         let executed = exec_commands(&mut client, &commands).await;
@@ -238,11 +239,14 @@ async fn exec_returns_generic_error_without_quorum() {
     let server = Server::start_without_quorum(options).await;
     let mut client = RespClient::connect_to(&server).await;
     let executed = exec_commands(&mut client, &["SET k me NX PX 60000"]).await;
-    assert!(executed.expect_error().starts_with("ERR ") && executed.expect_error().contains("leader"), "{executed:?}");
+    assert!(
+        executed.expect_error().starts_with("LEASEHOLD ") && executed.expect_error().contains("leader"),
+        "{executed:?}"
+    );
     assert!(client.call("WATCH k").await.expect_error().contains("leader"));
     assert_eq!(
         exec_commands(&mut client, &["PING"]).await.expect_error().split(' ').next(),
-        Some("ERR"),
+        Some("LEASEHOLD"),
         "watched keys must be read"
     );
     assert_eq!(exec_commands(&mut client, &["PING"]).await, Value::Array(vec![Value::Status("PONG".into())]));

@@ -78,7 +78,7 @@ async fn protocol_error_is_reported_and_closes_connection() {
         client.send(&bytes).await;
         assert_eq!(client.read_reply().await, Value::Status("PONG".into()));
         let rejected = client.read_reply().await;
-        assert!(rejected.expect_error().starts_with("ERR Protocol error"), "{garbage:?}: {rejected:?}");
+        assert!(rejected.expect_error().contains(" Protocol error"), "{garbage:?}: {rejected:?}");
         assert!(client.is_closed().await, "{garbage:?}");
     }
     assert_eq!(first.call("PING").await, Value::Status("PONG".into()), "others are unaffected");

@@ -169,8 +169,10 @@ impl TlsPort {
 /// Returns a rejection in a form that the protocol's client libraries show to their users.
 fn tls_required_response(protocol: Protocol) -> Vec<u8> {
     if protocol == Protocol::Redis {
-        return format!("-ERR {TLS_REQUIRED_MESSAGE}: connect with rediss:// and the cluster's CA certificate\r\n")
-            .into_bytes();
+        return format!(
+            "-LEASEHOLD {TLS_REQUIRED_MESSAGE}: connect with rediss:// and the cluster's CA certificate\r\n"
+        )
+        .into_bytes();
     }
     let text = format!("{TLS_REQUIRED_MESSAGE}: configure the client with the cluster secret or CA certificate");
     // An empty SETTINGS frame, then GOAWAY with the code INADEQUATE_SECURITY (RFC 9113, sections 6.5 and 6.8).

@@ -15,9 +15,21 @@ use crate::{
     text::{to_printable, to_printable_lowercase},
 };
 
-/// Unsupported commands that caches and session stores send. Other unknown commands get exactly Redis's error.
-const DATA_COMMANDS: &str =
-    "decr decrby getdel getex getset hdel hgetall hmget hmset hset rpush sadd smembers srem zadd";
+/// The unsupported commands of Redis 7 that read or write keys. Other unknown commands get exactly Redis's error,
+/// because libraries detect features by it, as Redisson does with `EVALSHA_RO`.
+const DATA_COMMANDS: &str = "\
+    append bitcount bitfield bitfield_ro bitop bitpos blmove blmpop brpop brpoplpush bzmpop bzpopmax bzpopmin copy \
+    dbsize decr decrby dump expiretime fcall fcall_ro flushall flushdb geoadd geodist geohash geopos georadius \
+    georadius_ro georadiusbymember georadiusbymember_ro geosearch geosearchstore getbit getdel getex getset hdel \
+    hexpire hgetall hincrbyfloat hkeys hlen hmget hmset hpexpire hrandfield hscan hset hsetnx hstrlen hvals \
+    incrbyfloat keys lcs lindex linsert llen lmove lmpop lpop lpos lpushx lrange lrem lset ltrim migrate move object \
+    pexpiretime pfadd pfcount pfmerge randomkey rename renamenx restore rpop rpoplpush rpush rpushx sadd scan scard \
+    sdiff sdiffstore setbit setrange sinter sintercard sinterstore sismember smembers smismember smove sort sort_ro \
+    spop srandmember srem sscan sunion sunionstore swapdb touch type xack xadd xautoclaim xclaim xdel xgroup xinfo \
+    xlen xpending xrange xread xreadgroup xrevrange xsetid xtrim zadd zcard zcount zdiff zdiffstore zincrby zinter \
+    zintercard zinterstore zlexcount zmpop zmscore zpopmax zpopmin zrandmember zrange zrangebylex zrangebyscore \
+    zrangestore zrank zrem zremrangebylex zremrangebyrank zremrangebyscore zrevrange zrevrangebylex zrevrangebyscore \
+    zrevrank zscan zscore zunion zunionstore";
 /// The maximum number of argument bytes echoed in an "unknown command" error.
 const ECHOED_ARGS_BYTES_MAX: usize = 128;
 
@@ -87,6 +99,10 @@ pub(super) fn unknown_subcommand(command: &str, name: &[u8]) -> Reply {
     Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", to_printable(name)))
 }
 
+pub(crate) fn is_data_command(name: &[u8]) -> bool {
+    DATA_COMMANDS.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name))
+}
+
 fn unknown_command(name: &[u8], args: &[Bytes]) -> RequestError {
     let mut echoed = String::new();
     for arg in args {
@@ -96,11 +112,12 @@ fn unknown_command(name: &[u8], args: &[Bytes]) -> RequestError {
         let left = ECHOED_ARGS_BYTES_MAX - echoed.len();
         echoed.push_str(&format!("'{}' ", to_printable(&arg[..arg.len().min(left)])));
     }
-    let mut message = format!("unknown command '{}', with args beginning with: {echoed}", to_printable(name));
-    if DATA_COMMANDS.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name)) {
-        message = format!("{}. {}", message.trim_end(), crate::OWN_CONNECTION_HINT);
-    }
-    RequestError::UnknownCommand(Reply::err(message))
+    let message = format!("unknown command '{}', with args beginning with: {echoed}", to_printable(name));
+    RequestError::UnknownCommand(if is_data_command(name) {
+        Reply::unsupported(format_args!("{}. {}", message.trim_end(), crate::OWN_CONNECTION_HINT))
+    } else {
+        Reply::err(message)
+    })
 }
 
 fn parse_blocking_pop(args: &[Bytes]) -> Result<Command, RequestError> {

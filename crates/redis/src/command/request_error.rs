@@ -1,5 +1,6 @@
 //! Why a request is not a command.
 
+use super::table::CommandSpec;
 use crate::{Reply, operation::ArgumentError};
 
 /// The error of [`crate::parse`]. It converts into the reply for the client.
@@ -11,6 +12,14 @@ pub enum RequestError {
     UnsupportedOption(String),
     /// Any other error.
     Invalid(Reply),
+}
+
+impl RequestError {
+    /// Returns whether a supported command on keys has arguments that Redis rejects too.
+    #[must_use]
+    pub fn is_invalid_key_command(&self, name: &[u8]) -> bool {
+        matches!(self, Self::Invalid(_)) && CommandSpec::find(name).is_some_and(|spec| spec.has_keys())
+    }
 }
 
 impl From<ArgumentError> for RequestError {
@@ -32,7 +41,7 @@ impl From<RequestError> for Reply {
     fn from(error: RequestError) -> Self {
         match error {
             RequestError::UnknownCommand(reply) | RequestError::Invalid(reply) => reply,
-            RequestError::UnsupportedOption(text) => Self::err(text),
+            RequestError::UnsupportedOption(text) => Self::unsupported(text),
         }
     }
 }

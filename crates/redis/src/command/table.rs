@@ -123,6 +123,10 @@ impl CommandSpec {
         if self.arity < 0 { argc >= -self.arity } else { argc == self.arity }
     }
 
+    pub(super) fn has_keys(&self) -> bool {
+        self.key_positions.0 != 0 || self.name == "eval"
+    }
+
     pub(crate) fn is_allowed_in_scripts(&self) -> bool {
         !self.flags.contains(&"noscript")
     }

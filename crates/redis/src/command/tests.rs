@@ -58,8 +58,8 @@ fn connection_commands_are_parsed_case_insensitively() {
 
 #[test]
 fn unknown_command_and_arity_errors_match_redis() {
-    assert_eq!(parse_error("FLUSHALL now x"), "ERR unknown command 'FLUSHALL', with args beginning with: 'now' 'x' ");
-    assert_eq!(parse_error("FLUSHALL"), "ERR unknown command 'FLUSHALL', with args beginning with: ");
+    assert_eq!(parse_error("SHUTDOWN now x"), "ERR unknown command 'SHUTDOWN', with args beginning with: 'now' 'x' ");
+    assert_eq!(parse_error("SHUTDOWN"), "ERR unknown command 'SHUTDOWN', with args beginning with: ");
     assert!(parse_error(&format!("NO {}", "word ".repeat(500))).len() < 300);
     assert_eq!(parse_error("GET"), "ERR wrong number of arguments for 'get' command");
     assert_eq!(parse_error("MSET a 1 b"), "ERR wrong number of arguments for 'mset' command");
@@ -102,7 +102,7 @@ fn unsupported_features_return_errors_that_libraries_expect() {
     }
     for option in ["KEEPTTL", "XX keepttl"] {
         let text = parse_error(&format!("SET k v {option}"));
-        assert!(text.starts_with("ERR syntax error: the SET option ") && text.contains("EX or PX"), "{text}");
+        assert!(text.starts_with("LEASEHOLD syntax error: the SET option ") && text.contains("EX or PX"), "{text}");
     }
     assert_eq!(parse_error("DELEX k IFNE v"), "ERR unknown command 'DELEX', with args beginning with: 'k' 'IFNE' 'v' ");
     assert_eq!(parse_error("DIGEST k"), "ERR unknown command 'DIGEST', with args beginning with: 'k' ");

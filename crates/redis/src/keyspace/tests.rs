@@ -21,7 +21,7 @@ fn evaluate(line: &str, entries: &[Entry]) -> Evaluation {
 
 fn rejection_kind(line: &str, entries: &[Entry]) -> &'static str {
     let rejection = try_evaluate(line, entries).expect_err("refused");
-    assert!(rejection.message.starts_with("ERR the lock '"), "{}", rejection.message);
+    assert!(rejection.message.starts_with("LEASEHOLD the lock '"), "{}", rejection.message);
     rejection.kind
 }
 

@@ -35,7 +35,7 @@ impl Keyspace<'_> {
         if !uses_counter || matches!(operation, Operation::Expire { .. } | Operation::Persist) {
             return Ok(());
         }
-        let message = "ERR a counter is not stored, so it cannot be used after INCR: return the result of INCR".into();
+        let message = "a counter is not stored, so it cannot be used after INCR: return the result of INCR";
         Err(CommandRejection::new("token_use", message))
     }
 
@@ -61,10 +61,10 @@ impl Keyspace<'_> {
         if is_valid {
             return Ok(());
         }
-        let message = "ERR INCR returns a fencing token, so it works only in a script or transaction that acquires or \
+        let message = "INCR returns a fencing token, so it works only in a script or transaction that acquires or \
                        re-enters exactly one lock, and fails if that lock is busy. Use LEASEHOLD.TOKEN key value, which \
                        returns nil instead, and keep other counters on Redis";
-        Err(CommandRejection::new("incr", message.into()))
+        Err(CommandRejection::new("incr", message))
     }
 }
 

@@ -38,9 +38,11 @@ fn decoding_is_independent_of_split_position() {
 
 #[test]
 fn invalid_lengths_are_rejected_before_payload_arrives() {
-    assert!(decode_error(b"*1025\r\n").starts_with("ERR Protocol error: invalid multibulk length"));
+    assert!(decode_error(b"*1025\r\n").starts_with("LEASEHOLD Protocol error: invalid multibulk length"));
     assert!(decode_error(b"*9999999999999999999\r\n").starts_with("ERR Protocol error: invalid multibulk length"));
-    assert!(decode_error(b"*1\r\n$524289\r\n").starts_with("ERR Protocol error: invalid bulk length: at most 524288"));
+    assert!(
+        decode_error(b"*1\r\n$524289\r\n").starts_with("LEASEHOLD Protocol error: invalid bulk length: at most 524288")
+    );
     assert!(decode_error(b"*1\r\n$-1\r\n").starts_with("ERR Protocol error: invalid bulk length"));
     assert!(decode_error(b"*+1\r\n").starts_with("ERR Protocol error: invalid multibulk length"));
     assert!(decode_error(b"*00000000000000000000000000000001").contains("too big mbulk count string"));

@@ -216,7 +216,7 @@ impl Interpreter<'_> {
     }
 
     fn rejection(&self, kind: &'static str, reason: impl std::fmt::Display) -> Abort {
-        let message = format!("ERR script {} was not executed: {reason}", self.sha1);
+        let message = format!("script {} was not executed: {reason}", self.sha1);
         Abort::Rejected(CommandRejection::new(kind, message))
     }
 

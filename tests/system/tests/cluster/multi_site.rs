@@ -149,7 +149,7 @@ async fn clock_skew_is_reported_in_log_status_and_metric_until_fixed() -> Result
         anyhow::Ok(String::from_utf8(redis.call(&["EXPIREAT", "k", "99999999999"]).await?)?)
     };
     let reply = expire_at(2).await?;
-    ensure!(reply.starts_with("-ERR an absolute expiry time cannot be used"), "{reply}");
+    ensure!(reply.starts_with("-LEASEHOLD an absolute expiry time cannot be used"), "{reply}");
     // Until node 1 has read the clock of node 3, it cannot tell whether its own clock or that of node 2 is wrong.
     let is_accepted = || async { expire_at(1).await.ok().filter(|reply| reply.starts_with(":0")) };
     eventually(CLUSTER_TIMEOUT, "node 1 accepts an absolute expiry time", is_accepted).await?;

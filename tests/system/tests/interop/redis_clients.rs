@@ -20,6 +20,9 @@ use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Only a few locks, so that they are contended. Some libraries build a key from two or three parts.
 const LOCK_NAMES: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
+/// The lock names of the behavior suites, which take the place of the guide's `lock:*`.
+const SUITE_KEYS: &str =
+    "~py-* ~js-* ~redsync-* ~redislock-* ~lock||* ~unknown-* ~spring:tests:* ~job-lock:* ~redisson-* ~laravel-*";
 const WORKER_COUNT: usize = 4;
 /// The master name that Sentinel clients use.
 pub(crate) const SENTINEL_MASTER: &str = "mymaster";
@@ -63,11 +66,11 @@ impl LockLibrary {
         Self { name, launcher, behavior_suite_args: program("behaviours"), contention_args: Some(program("contend")) }
     }
 
-    /// Returns the arguments that run the tests of features that must be enabled by a `[redis]` policy setting.
-    fn policy_suite_args(&self) -> Vec<String> {
+    /// Returns the arguments that run another suite of the behavior program.
+    fn suite_args(&self, suite: &str) -> Vec<String> {
         let mut arguments = self.behavior_suite_args.clone();
         arguments.retain(|argument| argument != "behaviours");
-        arguments.push("policies".into());
+        arguments.push(suite.into());
         arguments
     }
 
@@ -98,7 +101,7 @@ impl LockLibrary {
     }
 
     fn laravel() -> Result<Option<Self>> {
-        let php = tools::find_php(&["redis"])?;
+        let php = tools::find_laravel()?;
         Ok(php.map(|runner| Self { contention_args: None, ..Self::from_script("laravel", runner, "laravel", "php") }))
     }
 
@@ -148,13 +151,26 @@ pub(crate) fn redis_addresses(cluster: &Cluster) -> Vec<String> {
     cluster.ids().into_iter().map(|id| cluster.node(id).redis_address()).collect()
 }
 
+/// Gives the default user the rules of the lock user in docs/migrate.md, and the lock names of the suites.
+async fn limit_user_as_in_the_guide(redis: &RedisServer) -> Result<()> {
+    let line = include_str!("../../../../docs/migrate.md").lines().find(|line| line.contains("'~lock:*'"));
+    let rules = line.context("the guide has no rules")?.split_whitespace().map(|rule| rule.trim_matches('\''));
+    let names = SUITE_KEYS.split(' ');
+    let command =
+        ["ACL", "SETUSER", "default", "resetkeys", "resetchannels", "-@all"].into_iter().chain(rules).chain(names);
+    let reply = RespConnection::connect(&redis.address()).await?.call(&Vec::from_iter(command)).await?;
+    ensure!(reply == b"+OK\r\n", "{}", String::from_utf8_lossy(&reply));
+    Ok(())
+}
+
 /// Runs the library's behavior suite against every node. If Redis is installed, runs the suite there first to confirm
-/// that its expectations match Redis.
+/// that its expectations match Redis, and that the user of docs/migrate.md is enough for it.
 async fn run_behavior_suite(library: Option<LockLibrary>) -> Result<()> {
     let Some(library) = library else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;
     if let Some(server) = tools::find_redis_server()? {
         let redis = RedisServer::start(&server).await?;
+        limit_user_as_in_the_guide(&redis).await?;
         let program = library.start(&library.behavior_suite_args, &[redis.address()], None)?;
         program.finish(BEHAVIOR_SUITE_TIMEOUT).await.context("on a real redis-server")?;
     }
@@ -209,7 +225,7 @@ async fn redisson_is_compatible_on_every_node() -> Result<()> {
 
 /// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn laravel_lock_commands_are_compatible_on_every_node() -> Result<()> {
+async fn laravel_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::laravel()?).await
 }
 
@@ -229,10 +245,48 @@ async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     let config_lines = std::iter::once("[redis]").chain(policies).map(str::to_owned).collect();
     let cluster = Cluster::start(ClusterOptions { nodes: 1, config_lines, ..options_with_redis() }).await?;
     let addresses = redis_addresses(&cluster);
-    let start = |library: &LockLibrary| library.start(&library.policy_suite_args(), &addresses, Some(&cluster));
+    let start = |library: &LockLibrary| library.start(&library.suite_args("policies"), &addresses, Some(&cluster));
     for program in libraries.iter().map(start).collect::<Result<Vec<Program>>>()? {
         ensure!(!program.finish(BEHAVIOR_SUITE_TIMEOUT).await?.is_empty(), "a program printed nothing");
     }
+    Ok(())
+}
+
+/// Each program prints a line for every call that raised the error. Takes longer than 5 s: it starts every library.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow: tests/run evidence libraries"]
+async fn every_library_raises_a_rejection_and_does_not_resend_the_command() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    let mut programs: Vec<_> = installed_libraries()?.into_iter().map(|library| (library, Vec::new())).collect();
+    let jedis = vec![("LEASEHOLD_REDIS_MASTER", SENTINEL_MASTER), ("LEASEHOLD_JEDIS", "1")];
+    programs.extend(LockLibrary::java()?.map(|library| (library, jedis)));
+    let cluster = Cluster::start(ClusterOptions { nodes: 1, ..options_with_redis() }).await?;
+    let (addresses, mut calls) = (redis_addresses(&cluster), 0);
+    for (library, environment) in programs {
+        let program =
+            library.start_with_env(&library.suite_args("rejected"), &addresses, Some(&cluster), &environment)?;
+        let printed = program.finish(BEHAVIOR_SUITE_TIMEOUT).await?;
+        ensure!(!printed.is_empty(), "{} printed nothing", library.name);
+        calls += printed.len() as u64;
+        let mut status = Command::new(leasehold_binary()?);
+        status.args(["cluster", "status", "-o", "json", "--endpoints", &cluster.endpoints().join(",")]);
+        let status: serde_json::Value = serde_json::from_slice(&status.output()?.stdout)?;
+        let entries = status["redis_rejections"]["entries"].as_array().with_context(|| status.to_string())?;
+        let counts = entries.iter().filter(|entry| entry["kind"] == "invalid_ttl").map(|entry| entry["count"].as_u64());
+        ensure!(counts.sum::<Option<u64>>() == Some(calls), "{printed:?}: {entries:?}");
+    }
+    Ok(())
+}
+
+/// Takes longer than 5 s: a command waits for a leader.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn laravel_does_not_mistake_an_outage_for_a_held_lock() -> Result<()> {
+    let Some(laravel) = LockLibrary::laravel()? else { return Ok(()) };
+    let _permit = acquire_cluster_permit().await;
+    let mut cluster = Cluster::start(options_with_redis()).await?;
+    [2, 3].into_iter().try_for_each(|id| cluster.node_mut(id).kill())?;
+    let program = laravel.start(&laravel.suite_args("outage"), &[cluster.node(1).redis_address()], Some(&cluster))?;
+    ensure!(!program.finish(BEHAVIOR_SUITE_TIMEOUT).await?.is_empty(), "the program printed nothing");
     Ok(())
 }
 

@@ -109,13 +109,12 @@ fn find_java_programs(dir: &Path) -> Result<Option<Launcher>> {
     require_or_skip("java", &format!("the Java programs in {} are not built", dir.display()), found)
 }
 
-/// Finds a PHP that has `extensions` loaded.
-pub fn find_php(extensions: &[&str]) -> Result<Option<Launcher>> {
-    let loaded: Vec<String> = extensions.iter().map(|name| format!("extension_loaded('{name}')")).collect();
+/// Finds a PHP with phpredis, and with Laravel's cache and Redis components in its include path.
+pub fn find_laravel() -> Result<Option<Launcher>> {
     let launcher = Launcher { program: "php".into(), environment: Vec::new() };
-    let program = format!("exit({} ? 0 : 1);", loaded.join(" && "));
-    let found = command_succeeds(launcher.command().args(["-r", &program])).then_some(launcher);
-    require_or_skip("php", &format!("no PHP has the extensions {}", extensions.join(", ")), found)
+    let mut check = launcher.command();
+    let found = command_succeeds(check.arg(programs_dir().join("laravel/load.php"))).then_some(launcher);
+    require_or_skip("php", "PHP lacks phpredis or Laravel", found)
 }
 
 /// Finds redis-server, using `LEASEHOLD_REDIS_SERVER` or `PATH`.

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use leasehold_redis::{Command, Reply};
+use leasehold_redis::{Command, CommandRejection, Reply};
 use leasehold_state_machine::REDIS_DATABASE_MAX;
 
 use super::super::accounts::Account;
@@ -37,10 +37,12 @@ impl RedisClient {
                 });
             }
             let selected = account.with_database(&server.calls, database).ok_or_else(|| {
-                CommandError::rejected(
-                    REJECTION_KIND,
-                    format_args!("DB index is out of range: {}", explain_rejection(database)),
-                )
+                let problem = format!("DB index is out of range: {}", explain_rejection(database));
+                if can_be_mapped(database) {
+                    CommandRejection::new(REJECTION_KIND, problem)
+                } else {
+                    CommandRejection::as_in_redis(REJECTION_KIND, problem)
+                }
             })?;
             self.set_account(Arc::new(selected));
         }

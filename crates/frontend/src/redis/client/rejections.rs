@@ -3,57 +3,48 @@
 //! Reports are logged and shown to other clients, so they never contain a command's arguments.
 
 use bytes::Bytes;
-use leasehold_redis::{CommandRejection, OWN_CONNECTION_HINT, RequestError};
+use leasehold_redis::{ERROR_CODE, OWN_CONNECTION_HINT, ProtocolError, Reply, RequestError};
+use leasehold_state_machine::Rejection;
 
-use super::super::errors::{CommandError, Result};
+use super::super::errors::{CommandError, Result, without_code};
 use super::super::listeners::PortKind;
 use super::super::server::RedisServer;
-use super::RedisClient;
+use super::{CommandResponse, RedisClient};
 use crate::auth::QuotaClass;
 use crate::calls::RedisRejection;
+use crate::error::{CallError, status};
 
 /// Unsupported commands that libraries send to detect features, and whose failure they tolerate.
 const PROBES: [&str; 10] =
     ["cluster", "config", "delex", "delifeq", "module", "pubsub", "spublish", "ssubscribe", "wait", "waitaof"];
-/// Kinds of rejection that recur until the client changes, and whose redacted message quotes no keys or values.
-const PERSISTENT_KINDS: &[&str] = &[
-    "another_database",
-    "changes_owner",
-    "clock_skew",
-    "del_without_owner_check",
-    "depth",
-    "different_values",
-    "expire_without_owner_check",
-    "format_level",
-    "incr",
-    "memory",
-    "mixed_effects",
-    "not_understood",
-    "removes_ttl",
-    "script_length",
-    "set_without_ttl",
-    "steps",
-    "token_use",
-    "transaction_length",
-    "unsupported_type",
-];
 /// No Redis command has a longer name.
 const COMMAND_BYTES_MAX: usize = 20;
 
 impl RedisClient {
     /// Reports the result of a command, if it is a rejection that needs the operator's attention.
-    pub(super) fn report_rejection<T>(&self, server: &RedisServer, command: &str, result: &Result<T>) {
-        if let Err(CommandError::Rejected(rejection)) = result
-            && let Some(message) = operator_message(rejection)
+    pub(super) fn report_rejection(&self, server: &RedisServer, command: &str, result: &Result<CommandResponse>) {
+        if matches!(result, Ok(CommandResponse { reply: Reply::Error(error), .. }) if error.contains(", on @user_script:"))
         {
-            self.report(server, rejection.kind, command, &message);
+            let message = "a script failed, and had no effect: check its arguments, for example for a TTL of 0";
+            self.report(server, "script_error", command, message);
+        }
+        if let Some((kind, message)) = result.as_ref().err().and_then(describe_for_operator) {
+            self.report(server, kind, command, without_code(&message));
         }
     }
 
-    /// Reports a request that could not be parsed, if its command or one of its options is not supported.
+    pub(in crate::redis) fn report_protocol_error(&self, server: &RedisServer, error: &ProtocolError) {
+        if error.is_too_large() {
+            self.report(server, "request_length", "unknown", &format!("{}. {OWN_CONNECTION_HINT}", error.problem));
+        }
+    }
+
+    /// Reports a request that could not be parsed, unless it may be a probe.
     pub(super) fn report_parse_error(&self, server: &RedisServer, argv: &[Bytes], error: &RequestError) {
-        // A single word is a probe such as `READONLY`, or it could be a password that was pasted into a terminal.
-        let [name, _, ..] = argv else { return };
+        // Any other single word is a probe such as `READONLY`, or a password that was pasted into a terminal.
+        let is_data_command =
+            matches!(error, RequestError::UnknownCommand(Reply::Error(it)) if it.starts_with(ERROR_CODE));
+        let Some(name) = argv.first().filter(|_| argv.len() > 1 || is_data_command) else { return };
         if name.len() > COMMAND_BYTES_MAX || !name.iter().all(|byte| byte.is_ascii_alphabetic() || b"._".contains(byte))
         {
             return;
@@ -69,6 +60,11 @@ impl RedisClient {
                 self.report(server, "unknown_command", &command, &message);
             }
             RequestError::UnsupportedOption(message) => self.report(server, "unsupported_option", &command, message),
+            // The reply may quote an argument.
+            RequestError::Invalid(_) if error.is_invalid_key_command(name) => {
+                let message = "the arguments are invalid, also for Redis: check them, for example for a TTL of 0";
+                self.report(server, "syntax", &command, message);
+            }
             RequestError::Invalid(_) => {}
         }
     }
@@ -93,12 +89,35 @@ impl RedisClient {
     }
 }
 
-/// Returns the text to report, or `None` for a rejection that depends on timing or on other clients.
-fn operator_message(rejection: &CommandRejection) -> Option<String> {
+/// Returns the kind and the text to report, or `None` if a retry can succeed.
+fn describe_for_operator(error: &CommandError) -> Option<(&'static str, String)> {
+    let rejection = match error {
+        CommandError::Rejected(rejection) => rejection,
+        CommandError::Call(error) => {
+            let kind = match error {
+                CallError::InvalidField { field, .. } if field == "key" || field.ends_with(".name") => {
+                    // The error may quote the key.
+                    let message = "a key is empty, longer than `leasehold limits get` allows, or not printable UTF-8";
+                    return Some(("invalid_key", message.to_owned()));
+                }
+                CallError::InvalidField { field, .. } if field.ends_with("ttl_ms") => "invalid_ttl",
+                CallError::InvalidField { .. } => "invalid_arguments",
+                CallError::Denied(_) => "denied",
+                CallError::Rejected(Rejection::FormatLevel { .. })
+                | CallError::Submit(leasehold_consensus::SubmitError::LevelTooLow { .. }) => "format_level",
+                // The others report an outage, a race, or a limit that depends on other clients.
+                _ => return None,
+            };
+            return Some((kind, status::message(error)));
+        }
+    };
     let message = match rejection.kind {
+        "client_gone" | "lock_delay" => return None,
+        // These errors quote a key.
         "undeclared_key" => "a script uses a key that is not in KEYS: pass all keys in KEYS",
         "partial_extend" => "locks that were acquired together must be extended in one script or transaction",
-        kind => return PERSISTENT_KINDS.contains(&kind).then(|| rejection.redacted_message()),
+        "session" => "a lock that is held under a session cannot be extended by key: renew the session",
+        kind => return Some((kind, rejection.redacted_message())),
     };
-    Some(message.to_owned())
+    Some((rejection.kind, message.to_owned()))
 }

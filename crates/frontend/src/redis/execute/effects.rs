@@ -143,7 +143,7 @@ impl Execution<'_> {
             namespace: namespace.clone(),
             locks: keys.iter().map(lock).collect(),
             owner: owner.to_owned(),
-            ttl_ms,
+            ttl_ms: ttl_ms.max(limits.ttl_ms_min),
             value: hold_count.map(encode_hold_count).unwrap_or_default(),
             metadata: self.grant_metadata(limits.metadata_bytes_max as usize),
             ..Default::default()

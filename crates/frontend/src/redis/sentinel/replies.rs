@@ -25,7 +25,7 @@ impl SentinelMonitor {
         };
         if master_name.is_some_and(|name| name != SENTINEL_MASTER_NAME) {
             let problem = format!("No such master with that name: the only master is '{SENTINEL_MASTER_NAME}'");
-            return Err(CommandError::rejected("master_name", problem));
+            return Err(leasehold_redis::CommandRejection::as_in_redis("master_name", problem).into());
         }
         Ok(match command {
             SentinelCommand::MasterAddress(_) => {

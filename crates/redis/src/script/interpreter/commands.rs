@@ -15,6 +15,9 @@ use crate::{
     text::to_printable,
 };
 
+/// Besides its data commands, Redis allows these in a script.
+const OTHER_SCRIPT_COMMANDS: &str = "blpop cluster command echo info ping pubsub spublish time";
+
 impl Interpreter<'_> {
     /// Implements `redis.call`, where a command error ends the script.
     pub(super) fn redis_call(&mut self, line: u32, arguments: &[Value]) -> Result<Value> {
@@ -95,21 +98,24 @@ impl Interpreter<'_> {
     /// Returns the rejection for a command that scripts cannot call. Even `redis.pcall` cannot catch it, because the
     /// script would then continue without the effect that it expects from the command.
     fn command_not_allowed(&self, line: u32, name: &[u8]) -> Abort {
-        // The message starts with the same text as in Redis, because libraries match on that text.
+        // The message contains the text that Redis has for such a command, because libraries search for it.
         let redis = match CommandSpec::find(name) {
             Some(_) => "This Redis command is not allowed from script",
             None => "Unknown Redis command called from script",
         };
         let (sha1, name) = (self.sha1, to_printable(name));
         let mut message = format!(
-            "ERR {redis} script: {sha1}, on @user_script:{line}. Scripts cannot call '{name}' here, and this script \
+            "{redis} script: {sha1}, on @user_script:{line}. Scripts cannot call '{name}' here, and this script \
              had no effect"
         );
         // Redisson's read-write lock starts with `HSET`. Semaphores use sorted sets.
         if name.eq_ignore_ascii_case("hset") || name.starts_with(['z', 'Z']) {
             message = format!("{message}. {JAVA_CLIENT_HINT}");
         }
-        Abort::Rejected(CommandRejection::new("not_understood", message))
+        let is_allowed_by_redis = crate::command::is_data_command(name.as_bytes())
+            || OTHER_SCRIPT_COMMANDS.split(' ').any(|command| command.eq_ignore_ascii_case(&name));
+        let reject = if is_allowed_by_redis { CommandRejection::new } else { CommandRejection::as_in_redis };
+        Abort::Rejected(reject("not_understood", message))
     }
 
     /// Returns the keyspace indices of `keys`. Rejects keys that are not in `KEYS`, because their state has not been

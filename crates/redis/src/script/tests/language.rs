@@ -163,7 +163,7 @@ fn unsupported_syntax_error_reports_line_and_sha1() {
     ] {
         let rejection = expect_rejection(body, &[], &[]);
         assert_eq!(rejection.kind, "not_understood");
-        let expected = format!("ERR script {} is not supported: line {line}: ", sha1(body.as_bytes()));
+        let expected = format!("LEASEHOLD script {} is not supported: line {line}: ", sha1(body.as_bytes()));
         assert!(rejection.message.starts_with(&expected), "{body}: {}", rejection.message);
         assert!(rejection.message.contains(word), "{body}: {}", rejection.message);
     }
@@ -177,10 +177,10 @@ fn disallowed_command_is_rejected_only_when_executed() {
     let rejection = expect_rejection(body, &[], &[held_entry("x")]);
     assert_eq!(rejection.kind, "not_understood");
     let name = sha1(body.as_bytes());
-    let expected = format!("ERR Unknown Redis command called from script script: {name}, on @user_script:2. ");
+    let expected = format!("LEASEHOLD Unknown Redis command called from script script: {name}, on @user_script:2. ");
     assert!(rejection.message.starts_with(&expected) && rejection.message.contains("'HDEL'"), "{}", rejection.message);
     for (body, redis) in [
-        ("return redis.call('TIME')", "ERR Unknown Redis command called from script script: "),
+        ("return redis.call('TIME')", "LEASEHOLD Unknown Redis command called from script script: "),
         ("return redis.call('eval', '', 0)", "ERR This Redis command is not allowed from script script: "),
         ("return redis.pcall('MULTI')", "ERR This Redis command is not allowed from script script: "),
     ] {

@@ -10,7 +10,7 @@ pub(crate) enum KnownDifference {
     RemovesTtl,
     /// Under the `allow` policy, a lock acquired without a TTL gets the maximum TTL. In Redis, it never expires.
     NoTtl,
-    /// The TTL must be within the namespace's limits, 100 ms to 24 h.
+    /// The TTL must not exceed the namespace's limit of 24 h.
     TtlRange,
     /// A script that raises an error has no effect, and unlike in Redis, the error has no line number.
     ScriptError,
@@ -70,7 +70,9 @@ impl KnownDifference {
     pub(crate) fn classify(command: &Command, redis: &[u8], node: &[u8], without_ttl: bool) -> Option<Self> {
         let (redis_text, node_text) = (String::from_utf8_lossy(redis), String::from_utf8_lossy(node));
         if let Some((_, difference)) = REJECTION_MESSAGES.iter().find(|(message, _)| node_text.contains(message)) {
-            return (node_text.starts_with("-ERR") || node_text.starts_with("-EXECABORT")).then_some(*difference);
+            // phpredis hides an `ERR`, so that code needs an error on Redis too.
+            let has_own_code = node_text.starts_with("-LEASEHOLD") || node_text.starts_with("-EXECABORT");
+            return (has_own_code || redis_text.starts_with("-ERR")).then_some(*difference);
         }
         let is_positive = |reply: &str| reply.starts_with(':') && !reply.starts_with(":-") && reply != ":0\r\n";
         let is_allowed = match command.allowed_difference {
@@ -87,7 +89,12 @@ impl KnownDifference {
         if queued_with_an_error || (has_an_error && node_text.starts_with("-EXECABORT")) {
             return Some(AbortedTransaction);
         }
-        if command.is_failing_script && redis_text.starts_with("-ERR") && node_text.starts_with("-ERR") {
+        // A node cannot tell invalid Lua from Lua outside its subset, and a script can select no other database.
+        let is_unsupported = ["is not supported: line", "selects database"].iter().any(|it| node_text.contains(it));
+        if command.is_failing_script
+            && redis_text.starts_with("-ERR")
+            && (node_text.starts_with("-ERR") || is_unsupported)
+        {
             return Some(ScriptError);
         }
         let both_integers = redis_text.starts_with(':') && node_text.starts_with(':');
