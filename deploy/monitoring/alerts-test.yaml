@@ -107,6 +107,16 @@ tests:
         exp_samples:
           - {labels: '{alertname="LeaseholdNodeSick",instance="1",problem="full_disk"}', value: 1}
           - {labels: '{alertname="LeaseholdMemoryLimit",instance="1",problem="memory_limit"}', value: 1}
+  - name: a namespace that a restore has closed is reported until it is opened
+    interval: 15s
+    input_series:
+      - {series: 'leasehold_redis_closed_namespaces{cluster="closed",instance="1"}', values: '1x20'}
+      - {series: 'leasehold_redis_closed_namespaces{cluster="opened",instance="1"}', values: '1x10 0x10'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="LeaseholdNamespaceClosed",alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{cluster="closed"}', value: 1}
   - name: a link counts as broken only between running nodes
     interval: 15s
     input_series:

@@ -64,6 +64,14 @@ groups:
           summary: "{{ $labels.instance }} is at its memory limit: {{ $labels.cluster }} rejects new locks"
           action: "Release locks, close sessions, or give every node more memory and raise tuning.memory-mib."
           runbook: docs/runbook.md#calls-fail
+      - alert: LeaseholdNamespaceClosed
+        expr: min by (cluster) (leasehold_redis_closed_namespaces) > 0
+        for: 1m
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.cluster }} keeps a namespace closed to Redis clients, after a restore or an interrupted move"
+          action: "`leasehold cluster health` names it. Decide which side owns its locks."
+          runbook: docs/runbook.md#closed-namespaces
       - alert: LeaseholdNodeDown
         # Up less than half of the time: a node in a crash loop may still answer some scrapes.
         expr: avg_over_time(up{job="leasehold"}[4m]) < 0.5

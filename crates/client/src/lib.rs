@@ -89,8 +89,9 @@ pub use api::activity::{latency, top, tracked_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{
-    change_setting, cluster_backup, cluster_status, cluster_status_with_redis_rejections, force_remove_node, limits,
-    raise_level, redis_moves, remove_node, set_limits, set_redis_move, settings, shorten_grace_period, transfer_leader,
+    change_setting, cluster_backup, cluster_status, cluster_status_with_redis_rejections, finish_redis_move,
+    force_remove_node, limits, raise_level, redis_moves, remove_node, set_limits, set_redis_move, settings,
+    shorten_grace_period, transfer_leader,
 };
 pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
 pub use api::election::{Election, Leader, Leadership};

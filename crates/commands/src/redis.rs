@@ -4,7 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_cli::output;
 use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
-use leasehold_redis_copy::{self as copy, CopyArgs, MoveArgs, MoveCommand, OpenArgs, Side};
+use leasehold_redis_copy::{self as copy, CopyArgs, FinishArgs, MoveArgs, MoveCommand, OpenArgs, Side};
 use serde::Serialize;
 
 use super::{SettingArgs, diagnose, print_result};
@@ -40,6 +40,8 @@ pub enum RedisCommand {
     Prepare(Box<MoveArgs>),
     /// Close the source, copy its live locks, and open the target; completes or reverses an interrupted move
     Move(Box<MoveArgs>),
+    /// End a move to the cluster once no client can reach the Redis, so that a restore leaves the namespace open
+    Finish(FinishArgs),
     /// Open a closed namespace to Redis clients, without checking or closing any Redis
     Open(OpenArgs),
     /// Only copy live locks from a Redis to the cluster, after you have disconnected its lock clients
@@ -73,6 +75,7 @@ pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
         RedisCommand::Databases(args) => return list(args).await,
         RedisCommand::Prepare(args) => return copy::run(MoveCommand::Prepare(&args)).await,
         RedisCommand::Move(args) => return copy::run(MoveCommand::Move(&args)).await,
+        RedisCommand::Finish(args) => return copy::run(MoveCommand::Finish(&args)).await,
         RedisCommand::Open(args) => return copy::run(MoveCommand::Open(&args)).await,
         RedisCommand::Import(args) => return copy::run(MoveCommand::Copy(Side::Cluster, &args)).await,
         RedisCommand::Export(args) => return copy::run(MoveCommand::Copy(Side::Redis, &args)).await,

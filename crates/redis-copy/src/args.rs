@@ -38,6 +38,15 @@ pub struct OpenArgs {
     pub(super) client: ClientArgs,
 }
 
+#[derive(Debug, clap::Args)]
+pub struct FinishArgs {
+    /// Finish the move of this Redis user, if several applications share the namespace
+    #[arg(long, value_name = "NAME")]
+    pub(super) lock_user: Option<String>,
+    #[command(flatten)]
+    pub(super) client: ClientArgs,
+}
+
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
 enum TlsVerify {
     Full,
@@ -111,7 +120,8 @@ pub struct CopyArgs {
     /// Continue although the pause is long, or outlasts the TTL of a lock that is being renewed
     #[arg(long)]
     pub(super) allow_long_pause: bool,
-    /// Copy even if clients seem to be connected, a replica is unreachable, or a Redisson unlock could be counted twice
+    /// Copy even if clients seem to be connected, a replica is unreachable, Redis has modules and no aclfile, or a
+    /// Redisson unlock could be counted twice
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]

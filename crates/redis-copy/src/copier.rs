@@ -2,7 +2,7 @@
 
 use leasehold_cli::connectivity::diagnose_error;
 use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::print_notice;
+use leasehold_cli::output::{print_notice, sanitize};
 use leasehold_client::clock::Clock;
 use leasehold_redis::COPY_CLIENT_NAME;
 
@@ -18,8 +18,8 @@ use super::snapshot::Snapshot;
 use super::write::{self, Target};
 use super::{Side, node_clients, redis_side, rejected, with_advice};
 
-/// How long a source that the operator has cut must stay unchanged. Nothing else shows that it is closed.
-const MANUAL_CUT_QUIET_MIN: std::time::Duration = std::time::Duration::from_millis(300);
+/// How long a source must stay unchanged if nothing else shows that it is closed to all its clients.
+pub(super) const QUIET_MIN: std::time::Duration = std::time::Duration::from_millis(300);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Procedure {
@@ -98,6 +98,13 @@ impl<'a> Copier<'a> {
         }
         if procedure == Procedure::Prepared {
             selection.usable = lock_user.as_ref().map(|user| user.key_patterns.clone());
+            selection.reports_unusable = to == Side::Cluster && !args.allow_unmatched;
+            if let Some(usable) = selection.usable.as_ref().filter(|_| selection.patterns.iter().any(|it| it == "*")) {
+                print_notice(&sanitize(&format!(
+                    "the pattern * covers only the lock user's keys: {}",
+                    usable.join(" ")
+                )));
+            }
         }
         let earlier_counters = record
             .iter()
@@ -217,7 +224,7 @@ impl<'a> Copier<'a> {
             return Ok(());
         }
         if self.args.cut_manually && side == Side::Redis {
-            tokio::time::sleep(MANUAL_CUT_QUIET_MIN).await;
+            tokio::time::sleep(QUIET_MIN).await;
         }
         let now = self.read(side).await?;
         let Some(key) = now.first_change_since(earlier) else { return Ok(()) };

@@ -13,10 +13,12 @@ mod copier;
 mod counters;
 mod lock_user;
 mod manual;
+mod monitor;
 mod moves;
 mod node_clients;
 mod plan;
 mod record;
+mod record_commands;
 mod redis_group;
 mod redis_side;
 mod rehearsal;
@@ -31,7 +33,7 @@ use futures_util::future::LocalBoxFuture;
 use leasehold_cli::exit::{Exit, Failure};
 use leasehold_client::OwningSide;
 
-pub use self::args::{CopyArgs, MoveArgs, OpenArgs};
+pub use self::args::{CopyArgs, FinishArgs, MoveArgs, OpenArgs};
 
 /// As a shell reports SIGINT.
 const EXIT_INTERRUPTED: u8 = 130;
@@ -81,6 +83,7 @@ impl From<Side> for OwningSide {
 pub enum MoveCommand<'a> {
     Prepare(&'a MoveArgs),
     Move(&'a MoveArgs),
+    Finish(&'a FinishArgs),
     Open(&'a OpenArgs),
     /// `import` or `export`, with the target.
     Copy(Side, &'a CopyArgs),
@@ -97,7 +100,8 @@ pub fn run(command: MoveCommand<'_>) -> LocalBoxFuture<'_, Result<Exit, Failure>
                     return Err(moves::incomplete(failure, args));
                 }
             },
-            MoveCommand::Open(args) => Box::pin(record::open(args)).await?,
+            MoveCommand::Finish(args) => Box::pin(record_commands::finish(args)).await?,
+            MoveCommand::Open(args) => Box::pin(record_commands::open(args)).await?,
             MoveCommand::Copy(target, args) => Box::pin(manual::copy(target, args)).await?,
         }
         Ok(Exit::Ok)

@@ -6,7 +6,7 @@ use leasehold_cli::output::print_notice;
 use super::args::CopyArgs;
 use super::copier::{Copier, Procedure, in_use};
 use super::plan::{Plan, Problem};
-use super::record::{LEVEL_NEEDED, RESTORED_ADVICE, WHAT_A_RECORD_ADDS};
+use super::record::{FINISHED_ADVICE, LEVEL_NEEDED, RESTORED_ADVICE, WHAT_A_RECORD_ADDS};
 use super::report::{self, Progress};
 use super::selection::may_overlap;
 use super::snapshot::Snapshot;
@@ -53,6 +53,9 @@ fn check_record(copier: &Copier<'_>) -> Result<(), Failure> {
         ));
         return Ok(());
     };
+    if record.details.is_finished {
+        return Err(rejected(FINISHED_ADVICE));
+    }
     if record.details.redis.is_some() {
         let to = copier.to.flag_value();
         return Err(rejected(format!("this namespace was prepared for a move: use `leasehold redis move --to {to}`")));

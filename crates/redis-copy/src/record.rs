@@ -1,17 +1,15 @@
-//! The cluster's record of which side owns the locks (M130), and `leasehold redis open`.
+//! The cluster's record of which side owns the locks (M130).
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use leasehold_cli::connectivity::diagnose_error;
 use leasehold_cli::exit::Failure;
-use leasehold_cli::output;
 use leasehold_client::{ClientOptions, OwningSide, RedisMove, SetRedisMoveRequest};
 use leasehold_platform::random;
 use rand::Rng;
 use serde::{Deserialize, Serialize};
 
-use super::args::OpenArgs;
 use super::snapshot::Snapshot;
 use super::{Side, rejected};
 
@@ -21,6 +19,8 @@ pub(super) const WHAT_A_RECORD_ADDS: &str = "a record of which side owns the loc
 pub(super) const RESTORED_ADVICE: &str = "the cluster was restored, so the owner of the locks is unknown: run `leasehold \
                                           redis open --force` if it is the cluster, or `leasehold redis prepare --to cluster` if \
                                           it is Redis";
+pub(super) const FINISHED_ADVICE: &str = "the move to the cluster is finished: to move the locks to a Redis, start with `leasehold redis prepare --to \
+     redis`. If a restore has undone such a move, and Redis is open, use `prepare --to cluster --force`";
 const DETAILS_BYTES_MAX: usize = 4_096;
 const COUNTER_BYTES_MAX: usize = 2_048;
 
@@ -46,6 +46,10 @@ pub(super) struct Details {
     pub(super) patterns: Vec<String>,
     /// Some counters of the last move. They show that a list is incomplete, even if Redis has lost its data since.
     pub(super) counters: Vec<String>,
+    /// See [`super::redis_group::SafeModules`].
+    pub(super) modules: BTreeSet<String>,
+    /// The cluster lists a finished record like any other. An older command drops this field as it ends that state.
+    pub(super) is_finished: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -133,6 +137,21 @@ impl Record {
     pub(super) async fn store(
         &mut self,
         options: &ClientOptions,
+        state: (Side, bool),
+        token_min: u64,
+    ) -> Result<(), leasehold_client::Error> {
+        self.details.is_finished = false;
+        self.send(options, state, token_min).await
+    }
+
+    pub(super) async fn finish(&mut self, options: &ClientOptions) -> Result<(), leasehold_client::Error> {
+        self.details.is_finished = true;
+        self.send(options, (Side::Cluster, false), 0).await
+    }
+
+    async fn send(
+        &mut self,
+        options: &ClientOptions,
         (owner, is_closed): (Side, bool),
         token_min: u64,
     ) -> Result<(), leasehold_client::Error> {
@@ -151,47 +170,12 @@ impl Record {
             ..RedisMove::default()
         };
         let request = SetRedisMoveRequest { record: Some(record), previous_version: self.version, token_min };
-        leasehold_client::set_redis_move(options, &request).await?;
+        if self.details.is_finished {
+            leasehold_client::finish_redis_move(options, &request).await?;
+        } else {
+            leasehold_client::set_redis_move(options, &request).await?;
+        }
         (self.version, self.owner, self.is_closed) = (version, Some(owner), is_closed);
         Ok(())
     }
-}
-
-/// Declares the cluster the owner, without access to Redis.
-pub(super) async fn open(args: &OpenArgs) -> Result<(), Failure> {
-    let options = args.client.options();
-    // A proxy leads only to a namespace with a record, which an older backup lacks.
-    let or_new = |records: Vec<Record>| if records.is_empty() { vec![Record::default()] } else { records };
-    let mut records = Record::load_all(&options).await?.map(or_new).unwrap_or_default();
-    records.retain(|record| record.is_closed || record.owner != Some(Side::Cluster));
-    records.retain(|record| args.lock_user.as_ref().is_none_or(|user| record.user == *user));
-    if records.len() > 1 {
-        let users = Vec::from_iter(records.iter().map(|record| &record.user));
-        return Err(Failure::usage(format!(
-            "the namespace is closed to the users {users:?}: choose one with --lock-user"
-        )));
-    }
-    let Some(record) = records.first_mut() else {
-        return Err(rejected(format!(
-            "namespace {:?} is not closed: check --namespace and --lock-user",
-            options.namespace
-        )));
-    };
-    if !args.force {
-        let check = match &record.details.redis {
-            Some(redis) => format!("{redis} may be open. `leasehold redis move --to cluster` closes it first"),
-            None => "a Redis may still grant these locks".to_owned(),
-        };
-        return Err(rejected(format!(
-            "{check}: add --force once no client can lock on that Redis, and its locks have expired"
-        )));
-    }
-    // That Redis was not closed, so a later move must be prepared again.
-    record.details.redis = None;
-    // The counters on Redis are unknown, so the tokens rise as far as the clock allows.
-    if let Err(error) = record.store(&options, (Side::Cluster, false), u64::MAX).await {
-        return Err(diagnose_error(&options, error).await);
-    }
-    output::print_notice(&format!("leasehold: namespace {:?} is open to Redis clients", options.namespace));
-    Ok(())
 }

@@ -15,6 +15,16 @@ use super::with_advice;
 pub(super) const MANUAL_CUT_ADVICE: &str =
     "if this Redis does not allow that, disconnect the lock clients by other means, and add --cut-manually";
 
+/// Those of Redis 8 and Valkey 9, which `CONFIG REWRITE` leaves out.
+const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
+
+/// The modules that only the config file loads, according to the operator. Redis does not report that.
+#[derive(Default)]
+pub(super) struct SafeModules {
+    pub(super) names: BTreeSet<String>,
+    pub(super) accepts_more: bool,
+}
+
 /// A primary and its replicas. The primary's connection belongs to the caller, who also copies through it.
 ///
 /// No connection is ever opened again, so [`Self::evict_earlier_commands`] stops a command for good.
@@ -23,6 +33,7 @@ pub(super) struct RedisGroup {
     replicas: Vec<Connection>,
     /// The addresses of the unreachable servers.
     pub(super) skipped: Vec<String>,
+    pub(super) modules: SafeModules,
 }
 
 impl RedisGroup {
@@ -65,7 +76,7 @@ impl RedisGroup {
                 }
             }
         }
-        Ok(Self { user: user.to_owned(), replicas, skipped })
+        Ok(Self { user: user.to_owned(), replicas, skipped, modules: SafeModules::default() })
     }
 
     /// After a failover, the old primary can return as a second one, with outdated locks.
@@ -98,7 +109,7 @@ impl RedisGroup {
     /// Saves the users unchanged, to find out in time whether a closed Redis would stay closed.
     pub(super) async fn check_can_save(&mut self, primary: &mut Connection) -> Result<(), Failure> {
         for redis in self.replicas.iter_mut().chain([primary]) {
-            save_users(redis).await?;
+            save_users(redis, &mut self.modules).await?;
         }
         Ok(())
     }
@@ -135,7 +146,7 @@ impl RedisGroup {
                 let kill = command(&["CLIENT", "KILL", "USER", &self.user]);
                 redis.pipeline(&[command(&["ACL", "SETUSER", &self.user, "off"]), kill]).await?;
             }
-            save_users(redis).await?;
+            save_users(redis, &mut self.modules).await?;
         }
         match self.find_open(primary).await? {
             Some(address) => Err(super::rejected(format!("{address} is still open: something enables the lock user"))),
@@ -148,7 +159,7 @@ impl RedisGroup {
         for redis in [&mut *primary].into_iter().chain(&mut self.replicas) {
             if LockUser::read(redis, &self.user).await?.is_some() {
                 redis.call(command(&["ACL", "SETUSER", &self.user, "on"])).await?;
-                save_users(redis).await?;
+                save_users(redis, &mut self.modules).await?;
             }
         }
         primary.call(command(&["DEL", &self.marker_key()])).await.map(drop)
@@ -170,10 +181,32 @@ async fn process_id(redis: &mut Connection) -> Result<String, Failure> {
     Ok(info.lines().find_map(|line| line.strip_prefix("run_id:")).unwrap_or(&redis.server.url.address).to_owned())
 }
 
-async fn save_users(redis: &mut Connection) -> Result<(), Failure> {
+impl SafeModules {
+    /// Returns a module that Redis might load twice after `CONFIG REWRITE`.
+    async fn find_other(&mut self, redis: &mut Connection) -> Result<Option<String>, Failure> {
+        let info = redis.text(&["INFO", "modules"]).await?;
+        let names = info.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
+        let mut loaded = names.filter(|name| !BUILT_IN_MODULES.contains(name)).map(str::to_owned);
+        if self.accepts_more {
+            self.names.extend(loaded.by_ref());
+        }
+        Ok(loaded.find(|name| !self.names.contains(name)))
+    }
+}
+
+async fn save_users(redis: &mut Connection, modules: &mut SafeModules) -> Result<(), Failure> {
     let saved = match redis.call(command(&["ACL", "SAVE"])).await {
         // If there is an ACL file, the config file cannot hold users.
         Err(failure) if failure.message.contains("not configured to use an ACL file") => {
+            if let Some(module) = modules.find_other(redis).await? {
+                let problem = format!(
+                    "saving the users would add the module {module:?} to the config file, and Redis does not start if \
+                     its command line or an included file loads it too, as in the official images: give Redis an \
+                     aclfile, or add --cut-manually and close Redis yourself with ACL SETUSER and CLIENT KILL USER (if \
+                     only the config file itself loads modules, run `prepare` with --force)"
+                );
+                return Err(redis.server.failure(Exit::Rejected, problem));
+            }
             redis.call(command(&["CONFIG", "REWRITE"])).await
         }
         saved => saved,

@@ -15,8 +15,10 @@ const KEYS_PER_SCAN: &str = "100000";
 const KEYS_PER_SCRIPT: usize = 1_000;
 const NO_TTL: &str = "has no TTL: set one, allow that with redis.set-without-ttl on the nodes, narrow the patterns, or \
                       list it in --counters if it is a counter";
+const UNUSABLE: &str = "matches the patterns, but the lock user may not use it, so it would be left behind: add it to \
+                        that user's keys, or narrow the patterns (--allow-unmatched skips this check)";
 /// Returns the fields of a [`Row`] for each key. Values are truncated, far above the length of any owner.
-const READ_SCRIPT: &str = "
+pub(super) const READ_SCRIPT: &str = "
     local rows = {}
     for index, key in ipairs(KEYS) do
         local kind, value, count = redis.call('type', key).ok, '', ''
@@ -74,6 +76,9 @@ pub(super) async fn read(redis: &mut Connection, selection: &Selection, limits: 
                     lock => snapshot.insert(key, lock),
                 },
                 Some(KeyRole::Unmatched) if row.to_lock(&key, limits).is_ok() => drop(snapshot.unmatched.insert(key)),
+                Some(KeyRole::Unusable) if row.to_lock(&key, limits).is_ok() => {
+                    snapshot.insert(key, Err(UNUSABLE.to_owned()))
+                }
                 _ => {}
             }
         }
@@ -107,6 +112,12 @@ enum KeyRole {
     },
     /// See [`Snapshot::unmatched`].
     Unmatched,
+    /// It matches the patterns, but the lock user cannot have written it.
+    Unusable,
+}
+
+pub(super) fn is_lock_key(key: &[u8], selection: &Selection) -> bool {
+    matches!(key_role(key, selection), Some(KeyRole::Lock | KeyRole::Unusable))
 }
 
 /// Returns `None` for a key that is not copied.
@@ -126,7 +137,9 @@ fn key_role(key: &[u8], selection: &Selection) -> Option<KeyRole> {
             selected_lock(tagged).map(|lock| KeyRole::Latch { lock })
         }
         Some(CompanionKey::Channel | CompanionKey::SignalList(_)) => None,
-        None if selection.usable.as_ref().is_some_and(|usable| !matches_any(usable, key)) => None,
+        None if selection.usable.as_ref().is_some_and(|usable| !matches_any(usable, key)) => {
+            selection.must_report_unusable(key).then_some(KeyRole::Unusable)
+        }
         None if selection.matches(key) => Some(KeyRole::Lock),
         None => matches_any(&selection.watched, key).then_some(KeyRole::Unmatched),
     }

@@ -12,7 +12,7 @@ pub(super) const MARKER_PREFIX: &str = "leasehold:closed:";
 /// The prefixes of the keys that libraries keep beside their locks.
 const COMPANION_PREFIXES: [&str; 3] = ["redisson_lock", "redisson_unlock", "lock-signal:"];
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Selection {
     pub(super) patterns: Vec<String>,
     pub(super) counters: BTreeSet<Bytes>,
@@ -20,11 +20,17 @@ pub(super) struct Selection {
     pub(super) watched: Vec<String>,
     /// If set, a key on Redis is a lock only if it also matches one of these patterns of the lock user.
     pub(super) usable: Option<Vec<String>>,
+    pub(super) reports_unusable: bool,
 }
 
 impl Selection {
     pub(super) fn matches(&self, key: &[u8]) -> bool {
         matches_any(&self.patterns, key)
+    }
+
+    /// Returns whether a key that the lock user cannot use is a problem. The pattern `*` names no key in particular.
+    pub(super) fn must_report_unusable(&self, key: &[u8]) -> bool {
+        self.reports_unusable && self.patterns.iter().any(|it| it != "*" && matches_any(std::slice::from_ref(it), key))
     }
 
     /// Returns whether every key that matches `pattern` is selected or needs no copy. For a pattern of counters, that

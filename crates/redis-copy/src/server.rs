@@ -126,13 +126,7 @@ impl Connection {
     pub(super) async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Failure> {
         let mut replies = Vec::with_capacity(commands.len());
         for batch in commands.chunks(BATCH_SIZE) {
-            let mut output = BytesMut::new();
-            for command in batch {
-                // A request is encoded like an array reply.
-                Reply::Array(command.iter().cloned().map(Reply::Bulk).collect()).encode(Protocol::Resp2, &mut output);
-            }
-            self.server.with_timeout(self.stream.write_all(&output)).await?;
-            self.server.with_timeout(self.stream.flush()).await?;
+            self.send(batch).await?;
             for command in batch {
                 match self.read_reply().await? {
                     Frame::Error(error) => {
@@ -146,7 +140,26 @@ impl Connection {
         Ok(replies)
     }
 
-    async fn read_reply(&mut self) -> Result<Frame, Failure> {
+    /// Sends commands without reading their replies.
+    pub(super) async fn send(&mut self, commands: &[Command]) -> Result<(), Failure> {
+        let mut output = BytesMut::new();
+        for command in commands {
+            // A request is encoded like an array reply.
+            Reply::Array(command.iter().cloned().map(Reply::Bulk).collect()).encode(Protocol::Resp2, &mut output);
+        }
+        self.server.with_timeout(self.stream.write_all(&output)).await?;
+        self.server.with_timeout(self.stream.flush()).await
+    }
+
+    /// Waits without a timeout until a frame begins, or the connection ends. Cancel safe, as is [`Self::read_reply`].
+    pub(super) async fn wait_for_input(&mut self) {
+        if self.input.is_empty() {
+            // `read_reply` reports a failure.
+            let _read = self.stream.read_buf(&mut self.input).await;
+        }
+    }
+
+    pub(super) async fn read_reply(&mut self) -> Result<Frame, Failure> {
         loop {
             if !self.input.is_empty()
                 && let Some((frame, ..)) = decode_bytes_mut(&mut self.input).map_err(|_| self.invalid_reply())?

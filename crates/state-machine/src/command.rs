@@ -164,14 +164,15 @@ impl Operation {
             Self::AbandonAcquire(_) => LEVEL_RESEND_TRACKING,
             Self::ChangeLimits(_) => LEVEL_CHANGE_LIMITS,
             Self::ConditionalRenew(_) => LEVEL_RENEWAL_COUNTS,
-            Self::Restore(_) | Self::EndGracePeriod => LEVEL_RESTORE,
+            Self::Restore(restore) => restore.required_level(),
+            Self::EndGracePeriod => LEVEL_RESTORE,
             Self::ChangeAccess(_) => LEVEL_ACCESS,
             Self::Hold(_) | Self::EndHold(_) => LEVEL_HOLDS,
             Self::RaiseCounters(_) => LEVEL_RAISE_COUNTERS,
             Self::ShortenGracePeriod(_) => LEVEL_SHORTEN_GRACE_PERIOD,
             Self::UpdateGrant(_) | Self::DeleteLatch(_) => LEVEL_GRANT_UPDATES,
             Self::ChangeSetting(_) | Self::SetWallClock { .. } => LEVEL_SETTINGS,
-            Self::SetRedisMove(_) => LEVEL_REDIS_MOVES,
+            Self::SetRedisMove(change) => change.record.required_level(),
             Self::RaiseTokens { .. } => LEVEL_RAISE_TOKENS,
         }
     }
@@ -218,6 +219,12 @@ pub struct RestoreCluster {
     pub pattern_states: Vec<PatternState>,
     #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
     pub redis_moves: Vec<RedisMove>,
+}
+
+impl RestoreCluster {
+    pub(crate) fn required_level(&self) -> u32 {
+        self.redis_moves.iter().map(RedisMove::required_level).fold(LEVEL_RESTORE.max(self.tail_level()), u32::max)
+    }
 }
 
 tail!(RestoreCluster {

@@ -169,7 +169,7 @@ pub const LEVEL_MAX: u32 = 8;
 ///   [`LEVEL_RESERVATION_RECORDS`], [`LEVEL_CONFIRMED_MIN_HOLD`], [`LEVEL_LOWERED_LIMITS`], [`LEVEL_EXIT_STATUS`]
 ///   and [`LEVEL_PATTERN_STATES`]
 /// - Level 7: [`LEVEL_REDIS_MOVES`]
-/// - Level 8: [`LEVEL_RAISE_TOKENS`]
+/// - Level 8: [`LEVEL_RAISE_TOKENS`] and [`LEVEL_FINISHED_MOVES`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -230,6 +230,8 @@ pub const LEVEL_PATTERN_STATES: u32 = 6;
 pub const LEVEL_REDIS_MOVES: u32 = 7;
 /// From this level on, tokens also follow the clock between elections.
 pub const LEVEL_RAISE_TOKENS: u32 = 8;
+/// From this level on, a move can be finished, and every namespace has room for a few records of moves.
+pub const LEVEL_FINISHED_MOVES: u32 = 8;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

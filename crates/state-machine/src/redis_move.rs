@@ -5,8 +5,12 @@ use std::hash::Hasher;
 use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 
-/// Records of moves in the cluster.
+use crate::{LEVEL_FINISHED_MOVES, LEVEL_REDIS_MOVES};
+
+/// Records of moves in the cluster. From format level 8 on, 128 more are reserved for namespaces with fewer than 4.
 pub const REDIS_MOVES_MAX: usize = 256;
+pub(crate) const REDIS_MOVES_RESERVED: usize = 128;
+pub(crate) const REDIS_MOVES_PER_NAMESPACE_MIN: usize = 4;
 /// Length of [`RedisMove::user`], in bytes.
 pub const REDIS_USER_BYTES_MAX: usize = 256;
 /// Length of [`RedisMove::details`], in bytes.
@@ -19,6 +23,8 @@ pub enum OwningSide {
     Unknown,
     Redis,
     Cluster,
+    /// The cluster, also after a restore, because no client can reach the Redis any more.
+    Finished,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,16 +42,28 @@ pub struct RedisMove {
 }
 
 impl RedisMove {
+    /// Returns whether the cluster owns the locks, and is open.
+    #[must_use]
+    pub fn is_serving(&self) -> bool {
+        matches!(self.owner, OwningSide::Cluster | OwningSide::Finished) && !self.is_closed
+    }
+
+    pub(crate) fn required_level(&self) -> u32 {
+        if self.owner == OwningSide::Finished { LEVEL_FINISHED_MOVES } else { LEVEL_REDIS_MOVES }
+    }
+
     /// Explains to a client or an operator why the namespace is closed.
     #[must_use]
     pub fn describe_closure(namespace: &str, owner: OwningSide) -> String {
         let reason = match owner {
-            OwningSide::Redis => "Redis owns its locks: use that Redis, or move them with `leasehold redis move`",
-            OwningSide::Cluster => {
+            OwningSide::Redis => {
+                "Redis owns its locks: `leasehold redis move` moves them, and completes or reverses an interrupted move"
+            }
+            OwningSide::Cluster | OwningSide::Finished => {
                 "the cluster owns its locks, and is moving them to Redis: if that was interrupted, run the command again"
             }
             OwningSide::Unknown => {
-                "the cluster was restored, and Redis may own its locks: see \"After a restore\" in docs/migrate.md"
+                "the cluster was restored, and Redis may own its locks: see \"Closed namespaces\" in docs/runbook.md"
             }
         };
         format!("namespace {namespace:?} is closed to Redis clients, because {reason}")

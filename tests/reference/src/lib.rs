@@ -227,12 +227,15 @@ fn exit_status_of(operation: &Operation) -> i32 {
 /// Level 2 adds the rest of the lock model, such as sessions and the other modes. Level 3 adds abandoned calls,
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
 /// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
-/// states of patterns in a restore. Level 7 adds moves from and to a Redis. Level 8 adds raising the tokens alone.
+/// states of patterns in a restore. Level 7 adds moves from and to a Redis. Level 8 adds raising the tokens alone, and
+/// finished moves.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         _ if exit_status_of(operation) != 0 => return LEVEL_EXIT_STATUS,
-        Operation::SetRedisMove(_) => return LEVEL_REDIS_MOVES,
-        Operation::Restore(restore) if !restore.redis_moves.is_empty() => return LEVEL_REDIS_MOVES,
+        Operation::SetRedisMove(change) => return redis_moves::level_of(&change.record),
+        Operation::Restore(restore) if !restore.redis_moves.is_empty() => {
+            return restore.redis_moves.iter().map(redis_moves::level_of).max().unwrap_or_default();
+        }
         Operation::Restore(restore) if !restore.pattern_states.is_empty() => return LEVEL_PATTERN_STATES,
         Operation::Acquire(acquire) if acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,
         Operation::Hold(hold) if hold.acquire.min_hold_ms > 0 => return LEVEL_MIN_HOLD,

@@ -58,15 +58,33 @@ impl Model {
             Some(current) if current == record => Outcome::Done,
             _ if record.version == *previous_version => invalid_field("previous_version"),
             current if current.map_or(0, |it| it.version) != *previous_version => invalid_field("previous_version"),
-            _ => self.store_redis_move(record.clone()),
+            _ if record.owner == OwningSide::Finished && !self.may_finish(record) => invalid_field("record"),
+            _ => {
+                let own_count = self.redis_moves.keys().filter(|(namespace, _)| *namespace == record.namespace).count();
+                self.store_redis_move(record.clone(), own_count < 4)
+            }
         }
     }
 
-    pub(crate) fn restore_redis_move(&mut self, record: &RedisMove) {
-        self.store_redis_move(RedisMove { owner: OwningSide::Unknown, is_closed: true, ..record.clone() });
+    fn may_finish(&self, record: &RedisMove) -> bool {
+        let Some(own) = self.redis_moves.get(&(record.namespace.clone(), record.user.clone())) else { return false };
+        ![OwningSide::Unknown, OwningSide::Redis].contains(&own.owner) && !own.is_closed && !record.is_closed
     }
 
-    fn store_redis_move(&mut self, record: RedisMove) -> Outcome {
+    pub(crate) fn restore_redis_move(&mut self, record: &RedisMove) {
+        let restored = match record.owner {
+            OwningSide::Finished => record.clone(),
+            _ => {
+                let version =
+                    if self.level >= 8 && record.version > 0 { record.version % u32::MAX + 1 } else { record.version };
+                RedisMove { owner: OwningSide::Unknown, is_closed: true, version, ..record.clone() }
+            }
+        };
+        self.store_redis_move(restored, true);
+    }
+
+    fn store_redis_move(&mut self, record: RedisMove, is_reserved: bool) -> Outcome {
+        let room = if is_reserved && self.level >= 8 { 384 } else { 256 };
         let is_invalid = |text: &str, bytes_max| !text.is_empty() && is_invalid_text(text, bytes_max);
         let key = (record.namespace.clone(), record.user.clone());
         match () {
@@ -74,7 +92,7 @@ impl Model {
             () if is_invalid(&record.user, 256) => invalid_field("user"),
             () if is_invalid(&record.details, 4_096) => invalid_field("details"),
             () if record.version == 0 => invalid_field("version"),
-            () if self.redis_moves.len() == 256 && !self.redis_moves.contains_key(&key) => {
+            () if self.redis_moves.len() >= room && !self.redis_moves.contains_key(&key) => {
                 limit_reached("redis_moves_max", 256)
             }
             () => {
@@ -83,4 +101,8 @@ impl Model {
             }
         }
     }
+}
+
+pub(crate) fn level_of(record: &RedisMove) -> u32 {
+    if record.owner == OwningSide::Finished { 8 } else { 7 }
 }

@@ -3,9 +3,8 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_REDIS_MOVES, LEVEL_RESTORE,
-    LEVEL_SETTINGS, Limit, LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster,
-    SetLimits,
+    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_RESTORE, LEVEL_SETTINGS, Limit,
+    LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
 };
 
 use crate::validate::is_invalid_text;
@@ -55,7 +54,9 @@ impl Model {
                 self.restore_pattern_state(state);
             }
             for record in &command.redis_moves {
-                self.level = self.level.max(LEVEL_REDIS_MOVES);
+                self.level = self.level.max(crate::redis_moves::level_of(record));
+            }
+            for record in &command.redis_moves {
                 self.restore_redis_move(record);
             }
             self.grace_period_end = Some(self.now + command.grace_period_ms);

@@ -168,6 +168,13 @@ pub async fn set_redis_move(options: &ClientOptions, request: &SetRedisMoveReque
     call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)
 }
 
+/// Like [`set_redis_move`], for an open record that names the cluster. A restore then leaves it open. Requires format
+/// level 8.
+pub async fn finish_redis_move(options: &ClientOptions, request: &SetRedisMoveRequest) -> Result<(), Error> {
+    let call = |mut node: ClusterClient| async move { node.finish_redis_move(request.clone()).await };
+    call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)
+}
+
 /// Determines whether a call is retried after an attempt with an unknown outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CallKind {

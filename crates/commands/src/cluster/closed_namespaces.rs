@@ -1,4 +1,4 @@
-//! The part of `cluster status` about namespaces that are closed to Redis clients.
+//! The part of `cluster status` and `cluster health` about namespaces that are closed to Redis clients.
 
 use leasehold_cli::output::sanitize;
 use leasehold_client::{ClientOptions, OwningSide, StatusResponse, redis_moves};
@@ -6,6 +6,7 @@ use serde::Serialize;
 
 /// The format level from which a namespace can be closed.
 const LEVEL_MIN: u32 = 7;
+const REDIS_OWNER: &str = "redis";
 
 #[derive(Debug, Serialize)]
 pub(super) struct ClosedNamespace {
@@ -31,7 +32,7 @@ impl ClosedNamespace {
         let closed = closed.map(|record| Self {
             owner: match record.owner() {
                 OwningSide::Unspecified => "unknown",
-                OwningSide::Redis => "redis",
+                OwningSide::Redis => REDIS_OWNER,
                 OwningSide::Cluster => "cluster",
             },
             namespace: record.namespace,
@@ -39,6 +40,14 @@ impl ClosedNamespace {
             reason: record.closed_reason,
         });
         Some(closed.collect())
+    }
+
+    /// Describes the namespaces whose clients may have no open side: after a restore, or an interrupted move to Redis.
+    pub(super) async fn find_problems(options: &ClientOptions, status: &StatusResponse) -> Vec<String> {
+        match Self::list(options, status).await {
+            Some(closed) => closed.iter().filter(|it| it.owner != REDIS_OWNER).map(Self::describe).collect(),
+            None => vec!["no node has reported whether a namespace is closed to Redis clients".to_owned()],
+        }
     }
 
     pub(super) fn describe(&self) -> String {

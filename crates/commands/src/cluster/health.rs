@@ -10,12 +10,13 @@ use leasehold_cli::output::{self, Format};
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
 
+use super::closed_namespaces::ClosedNamespace;
 use super::endpoints::EndpointCheck;
 
 pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, and after the stated number of failures; \
      75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, a link is \
-     broken, or a node does not respond at its address in --endpoints; 69 if the cluster is unreachable or does not \
-     serve requests; 65 if a token is required.";
+     broken, a node does not respond at its address in --endpoints, or a restore or an interrupted move has closed a namespace to Redis \
+     clients; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required.";
 
 /// How often a command that waits for the cluster checks it.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,18 +36,20 @@ pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
     let (options, clock) = (args.connection.client_options(), Clock::system());
     let start = clock.now();
     let (report, endpoints) = loop {
-        let mut report = match fetch_status(&options).await {
-            Ok(status) => HealthReport::from_status(&status),
-            Err(error) => HealthReport::unavailable(explain_outage(&options, error).await?),
+        let (mut report, status) = match fetch_status(&options).await {
+            Ok(status) => (HealthReport::from_status(&status), Some(status)),
+            Err(error) => (HealthReport::unavailable(explain_outage(&options, error).await?), None),
         };
-        let endpoints = if report.exit == Exit::Unavailable {
-            EndpointCheck::default()
-        } else {
-            EndpointCheck::run(&options).await
-        };
-        if !endpoints.problems.is_empty() {
-            let reason = format!("{}; {}", endpoints.problems.join("; "), report.reason);
-            report = HealthReport { health: "degraded", reason, exit: EXIT_TEMPFAIL };
+        let mut endpoints = EndpointCheck::default();
+        if let Some(status) = status.filter(|_| report.exit != Exit::Unavailable) {
+            let mut problems;
+            (endpoints, problems) =
+                tokio::join!(EndpointCheck::run(&options), ClosedNamespace::find_problems(&options, &status));
+            problems.extend_from_slice(&endpoints.problems);
+            if !problems.is_empty() {
+                let reason = format!("{}; {}", problems.join("; "), report.reason);
+                report = HealthReport { health: "degraded", reason, exit: EXIT_TEMPFAIL };
+            }
         }
         if report.exit == Exit::Ok || clock.now().since(start) >= args.wait.unwrap_or_default() {
             break (report, endpoints);

@@ -36,8 +36,33 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::SetRedisMoveResponse> {
+        self.change_redis_move(message, false, time, client).await
+    }
+
+    pub(crate) async fn finish_redis_move(
+        &self,
+        message: v1::SetRedisMoveRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::SetRedisMoveResponse> {
+        self.change_redis_move(message, true, time, client).await
+    }
+
+    async fn change_redis_move(
+        &self,
+        message: v1::SetRedisMoveRequest,
+        finishes: bool,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::SetRedisMoveResponse> {
         self.check_health()?;
-        let record = from_message(message.record.ok_or_else(|| CallError::invalid("record", "is required"))?)?;
+        let mut record = from_message(message.record.ok_or_else(|| CallError::invalid("record", "is required"))?)?;
+        if finishes {
+            if !record.is_serving() {
+                return Err(CallError::invalid("record", "must be open, and name the cluster as the owner"));
+            }
+            record.owner = OwningSide::Finished;
+        }
         let audit = self.begin_audit(client, AuditAction::SetRedisMove(record.clone()));
         let changed = async {
             // The role of an authenticated client is checked when the command is applied.
@@ -75,7 +100,7 @@ fn to_message(record: &RedisMove) -> v1::RedisMove {
     let owner = match owner {
         OwningSide::Unknown => v1::OwningSide::Unspecified,
         OwningSide::Redis => v1::OwningSide::Redis,
-        OwningSide::Cluster => v1::OwningSide::Cluster,
+        OwningSide::Cluster | OwningSide::Finished => v1::OwningSide::Cluster,
     };
     v1::RedisMove { namespace, user, version, owner: owner.into(), closed: is_closed, details, closed_reason }
 }

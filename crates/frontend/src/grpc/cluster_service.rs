@@ -42,6 +42,7 @@ impl ClusterService for GrpcHandler {
         change_setting(v1::ChangeSettingRequest) -> v1::ChangeSettingResponse = change_setting;
         list_redis_moves(v1::ListRedisMovesRequest) -> v1::ListRedisMovesResponse = list_redis_moves, audit_denial_as "list_redis_moves";
         set_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = set_redis_move;
+        finish_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = finish_redis_move;
         list_tracked(v1::ListTrackedRequest) -> v1::ListTrackedResponse = list_tracked, audit_denial_as "list_tracked";
         top(v1::TopRequest) -> v1::TopResponse = top, audit_denial_as "top";
         trends(v1::TrendsRequest) -> v1::TrendsResponse = trends, audit_denial_as "trends";

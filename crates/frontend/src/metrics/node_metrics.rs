@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_consensus::{Node, NodeMetrics, build_id};
 use leasehold_platform::memory;
 use leasehold_platform::net::TlsPolicy;
-use leasehold_state_machine::WAIT_BUCKETS_MS;
+use leasehold_state_machine::{OwningSide, WAIT_BUCKETS_MS};
 
 use super::text::{MetricsText, duration_histogram};
 use super::{ANONYMOUS_CALLS, DENIED_CALLS, namespaces};
@@ -18,6 +18,15 @@ pub(crate) async fn render(node: &Node, ready: bool) -> String {
     output.write_all(&node.metrics().await, ready);
     let help = "Age of the oldest waiting request";
     output.gauge("leasehold_longest_wait_seconds", help, longest_wait(node).await.as_secs_f64());
+    let help =
+        "Namespaces, or users of one, that are closed to Redis clients although no Redis is known to own their locks";
+    let closed = node
+        .state()
+        .redis_moves()
+        .iter()
+        .filter(|record| record.is_closed && record.owner != OwningSide::Redis)
+        .count();
+    output.gauge("leasehold_redis_closed_namespaces", help, closed);
     output.0 + &super::render()
 }
 

@@ -66,8 +66,12 @@ fn move_section(server: &RedisServer, account: &Account) -> Option<(&'static str
     let is_ready = server.calls.ping().is_ok();
     let state = server.calls.node().state();
     let record = state.redis_move_for(&account.namespace, account.user_hash)?;
-    let is_serving = is_ready && record.owner == OwningSide::Cluster && !record.is_closed;
-    Some(("Move", vec![("serving", u8::from(is_serving).to_string())]))
+    let owner = match record.owner {
+        OwningSide::Unknown => "unknown",
+        OwningSide::Redis => "redis",
+        OwningSide::Cluster | OwningSide::Finished => "cluster",
+    };
+    Some(("Move", vec![("owner", owner.into()), ("serving", u8::from(is_ready && record.is_serving()).to_string())]))
 }
 
 fn data_sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {

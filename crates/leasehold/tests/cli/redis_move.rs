@@ -1,5 +1,5 @@
-//! Tests for `leasehold redis prepare`, `move` and `open` with a real Redis. `tests/system/tests/interop/migration` runs
-//! them under load, with faults and mistakes.
+//! Tests for `leasehold redis prepare`, `move`, `finish` and `open` with a real Redis.
+//! `tests/system/tests/interop/migration` runs them under load, with faults and mistakes.
 
 use std::process::Command;
 
@@ -11,6 +11,13 @@ const NODE_CONFIG: &str = "[[redis.passwords]]\nuser = 'locks'\npassword = 'sesa
                            [[redis.passwords]]\nuser = 'other'\npassword = 'sesame'\n";
 const USERS: &str = "user locks on >sesame ~lock:* ~fence:* +@all\n";
 const CLOSED: &str = "TRYAGAIN namespace \"default\" is closed to Redis clients, because Redis owns its locks";
+/// The smallest Redis module.
+const MODULE: &str = r#"int RedisModule_OnLoad(int (**find)(const char *, void *)) {
+    void (*declare)(void *, const char *, int, int);
+    (*find)("RedisModule_SetModuleAttribs", &declare);
+    declare(find, "sample", 1, 1);
+    return 0;
+}"#;
 
 /// An application with one lock on Redis, whose user is defined in its config file.
 struct Move {
@@ -43,6 +50,24 @@ impl Move {
 
     fn node(&self, command: &str) -> String {
         self.pair.node(&format!("--user locks --pass sesame {command}"))
+    }
+
+    /// Returns the file.
+    fn back_up(&self) -> String {
+        let file = self.dir.path().join("backup").to_str().unwrap().to_owned();
+        self.pair.cluster.run(["cluster", "backup", "--file", &file]).expect_success();
+        file
+    }
+
+    /// Replaces the cluster with one from the last backup.
+    fn restore(&mut self) {
+        let [backup, config] =
+            ["backup", "node.toml"].map(|name| self.dir.path().join(name).to_str().unwrap().to_owned());
+        self.pair.cluster.stop_first_node();
+        let node_address = free_address();
+        let flags = ["--restore", &backup, "--holders-stopped", "--config", &config, "--redis-listen", &node_address];
+        (self.pair.cluster, self.pair.node_address) = (Cluster::start_with_flags(&flags), node_address.clone());
+        self.pair.write_file("counters", "fence:a\n");
     }
 
     /// Returns whether Redis and the cluster are open to the application.
@@ -143,9 +168,12 @@ fn wide_pattern_spares_the_cache_and_a_forgotten_counter_is_remembered() {
     let Some(it) = Move::start(&[], "") else { return };
     it.pair.redis("SET cache:a data EX 600");
     it.pair.redis("INCR fence:a");
+    let with_cache = it.arguments("prepare --to cluster -o json").replace("lock:*", "lock:* cache:*");
+    assert_problems(it.pair.run(&with_cache), &[("cache:a", "the lock user may not use it")]);
+    it.pair.run(&format!("{with_cache} --dry-run --allow-unmatched")).expect_success();
     let run_wide = |arguments| it.pair.run(&it.arguments(arguments).replace("lock:*", "*"));
     for arguments in ["prepare --to cluster", "move --to cluster"] {
-        run_wide(arguments).expect_success();
+        assert!(run_wide(arguments).expect_success().stderr.contains("covers only the lock user's keys"));
     }
     it.pair.redis("DEL fence:a");
     it.pair.write_file("counters", "fence:typo\n");
@@ -255,7 +283,7 @@ fn documented_permissions_are_enough() {
     it.pair.redis("EXPIRE lock:b 600");
     it.pair.redis_address.insert_str(0, "mover:word@");
     for arguments in ["prepare --to cluster", "move --to cluster"] {
-        it.run(arguments).expect_success();
+        assert_eq!(it.run(arguments).expect_success().stderr, "");
     }
     it.node("SET lock:c new NX EX 600");
     it.pair.redis("SET lock:outdated me EX 600");
@@ -282,14 +310,14 @@ fn restored_namespace_stays_closed_until_an_operator_opens_it() {
     for arguments in ["prepare --to cluster", "move --to cluster"] {
         it.run(arguments).expect_success();
     }
-    let [backup, config] = ["backup", "node.toml"].map(|name| it.dir.path().join(name).to_str().unwrap().to_owned());
-    it.pair.cluster.run(["cluster", "backup", "--file", &backup]).expect_success();
+    it.back_up();
     for has_redis in [true, false] {
-        it.pair.cluster.stop_first_node();
-        let node_address = free_address();
-        let flags = ["--restore", &backup, "--holders-stopped", "--config", &config, "--redis-listen", &node_address];
-        (it.pair.cluster, it.pair.node_address) = (Cluster::start_with_flags(&flags), node_address.clone());
-        it.pair.write_file("counters", "fence:a\n");
+        it.restore();
+        assert_fails(it.pair.run("finish"), 65, "does not serve these locks");
+        eventually("the report", || {
+            let health = it.pair.cluster.run(["cluster", "health"]);
+            health.code == 75 && health.stdout.contains("is closed to Redis clients")
+        });
         let reply = it.node("SET lock:a you NX EX 9");
         assert!(reply.contains("the cluster was restored, and Redis may own"), "{reply:?}");
         let status = it.pair.cluster.run(["cluster", "status", "-o", "json"]).json();
@@ -299,7 +327,111 @@ fn restored_namespace_stays_closed_until_an_operator_opens_it() {
             .run(&if has_redis { it.arguments("move --to cluster") } else { "open --force".to_owned() })
             .expect_success();
         eventually("the cluster grants", || it.node("SET lock:a you EX 9") == "OK");
+        it.pair.cluster.run(["cluster", "health", "--wait", "30s"]).expect_success();
     }
+}
+
+#[test]
+fn finished_move_stays_open_after_a_restore_and_can_be_reversed() {
+    let Some(mut it) = Move::start(&[], "") else { return };
+    assert_fails(it.pair.run("finish"), 65, "has no move");
+    it.run("prepare --to cluster").expect_success();
+    assert_fails(it.pair.run("finish"), 65, "does not serve these locks");
+    it.run("move --to cluster").expect_success();
+    for arguments in ["finish", "finish --lock-user locks"] {
+        it.pair.run(arguments).expect_success();
+    }
+    it.back_up();
+    it.restore();
+    eventually("the cluster grants", || it.node("SET lock:b you NX EX 600") == "OK");
+    assert!(it.node("INFO move").contains("serving:1"));
+    for arguments in ["move --to redis", "move --to cluster", "prepare --to cluster", "import"] {
+        assert_fails(it.run(arguments), 65, "is finished");
+    }
+
+    assert!(it.run("prepare --to redis").expect_success().stderr.contains("take a new backup"));
+    it.run("move --to redis").expect_success();
+    // The operator has not taken it.
+    it.restore();
+    eventually("the cluster closes again", || it.run("prepare --to cluster --force").code == 0);
+    assert_eq!((it.open_sides(), it.pair.redis("GET lock:b")), ([true, false], "you".to_owned()));
+}
+
+#[test]
+fn resumed_move_rejects_a_mistyped_pattern() {
+    let Some(it) = Move::start(&[], "") else { return };
+    it.run("prepare --to cluster").expect_success();
+    // The state that an interrupted move leaves. Only a complete one writes the marker with the record's id.
+    for arguments in ["move --to cluster", "move --to redis"] {
+        it.run(arguments).expect_success();
+    }
+    let backup = std::fs::read_to_string(it.back_up()).unwrap().replace('\\', "");
+    let id = backup.split_once(r#""id":"#).unwrap().1.split_once(',').unwrap().0;
+    it.pair.redis(&format!("SET leasehold:closed:locks {id}"));
+    it.pair.redis("ACL SETUSER locks off");
+    assert!(!it.node("PING").contains("use that Redis"));
+
+    let mistyped = it.pair.run(&it.arguments("move --to cluster --allow-unmatched").replace("lock:*", "locks:*"));
+    assert!(mistyped.stdout.contains("match no lock"), "{mistyped:?}");
+    assert_fails(mistyped, 65, "both sides may be closed");
+    assert_eq!(it.open_sides(), [false, false]);
+    it.run("move --to cluster").expect_success();
+    assert_eq!(it.node("GET lock:a"), "me");
+}
+
+#[test]
+fn busy_client_of_another_user_stops_the_move_but_a_cache_does_not() {
+    let Some(it) = Move::start(&[], "") else { return };
+    it.run("prepare --to cluster").expect_success();
+    let start = |program: &str, arguments: &str| {
+        let mut client = Command::new(program);
+        client.args(["-p", port(&it.pair.redis_address)]).args(arguments.split(' '));
+        KilledOnDrop(BackgroundProcess::start(&mut client))
+    };
+    let _application = start("redis-cli", "--user locks --pass sesame -r -1 -i 0.05 SET lock:a me NX EX 600");
+    let _cache = start("redis-cli", "-r -1 -i 0.05 SET cache:a lock:a");
+    // A failed try-lock changes no key. The second client connects anew for each command, as PHP does.
+    for (keeps_alive, problem) in [("1", "logs in as \"default\""), ("0", "lock:a")] {
+        let arguments = format!("-k {keeps_alive} -c 1 -n 1000000000 -q SETNX lock:a you");
+        it.pair.redis("CONFIG RESETSTAT");
+        let _other = start("redis-benchmark", &arguments);
+        eventually("the client runs", || it.pair.redis("INFO commandstats").contains("setnx"));
+        let moved = it.run("move --to cluster");
+        assert!(moved.code == 65 && format!("{}{}", moved.stdout, moved.stderr).contains(problem), "{moved:?}");
+        assert_eq!(it.open_sides(), [true, false]);
+    }
+    let _application = start("redis-cli", "--user locks --pass sesame -r -1 -i 0.05 SET lock:a me NX EX 600");
+    eventually("the application is connected", || it.pair.redis("CLIENT LIST").contains("user=locks"));
+    it.run("move --to cluster").expect_success();
+}
+
+#[test]
+fn redis_with_a_module_keeps_its_config_file() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::write(dir.path().join("module.c"), MODULE).unwrap();
+    run(Command::new("cc").args(["-shared", "-fPIC", "-o", "module.so", "module.c"]).current_dir(&dir))
+        .expect_success();
+    let Some(it) = Move::start(&["--loadmodule", dir.path().join("module.so").to_str().unwrap()], "") else { return };
+    assert_fails(it.run("prepare --to cluster"), 65, "give Redis an aclfile");
+    assert_eq!(std::fs::read_to_string(it.dir.path().join("redis.conf")).unwrap(), USERS);
+    assert_eq!(it.open_sides(), [true, true]);
+    for arguments in ["prepare --to cluster --force", "move --to cluster"] {
+        it.run(arguments).expect_success();
+    }
+}
+
+#[test]
+fn closed_namespace_does_not_fail_the_sentinel_connection_of_another_database() {
+    let Some(pair) = Pair::start_with(&[], &[]) else { return };
+    pair.redis("SET lock:a me EX 600");
+    let Pair { redis_address, node_address, .. } = &pair;
+    let flags = format!("--no-counters --cut-manually --redis {redis_address} --cluster {node_address}");
+    pair.run(&format!("prepare --to cluster lock:* {flags}")).expect_success();
+    assert!(pair.node("PING").starts_with(CLOSED));
+    pair.run("map 1 other").expect_success();
+    assert_eq!(pair.node("PING"), "PONG");
+    assert!(pair.node("SET lock:a you NX EX 9").starts_with(CLOSED));
+    assert_eq!(pair.node("-n 1 SET lock:a you NX EX 9"), "OK");
 }
 
 #[test]

@@ -3324,6 +3324,32 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.ClusterService", "SetRedisMove"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn finish_redis_move(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetRedisMoveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetRedisMoveResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/FinishRedisMove",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("leasehold.v1.ClusterService", "FinishRedisMove"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn list_tracked(
             &mut self,
             request: impl tonic::IntoRequest<super::ListTrackedRequest>,
@@ -3501,6 +3527,13 @@ pub mod cluster_service_server {
             tonic::Status,
         >;
         async fn set_redis_move(
+            &self,
+            request: tonic::Request<super::SetRedisMoveRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::SetRedisMoveResponse>,
+            tonic::Status,
+        >;
+        async fn finish_redis_move(
             &self,
             request: tonic::Request<super::SetRedisMoveRequest>,
         ) -> std::result::Result<
@@ -4131,6 +4164,52 @@ pub mod cluster_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SetRedisMoveSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.ClusterService/FinishRedisMove" => {
+                    #[allow(non_camel_case_types)]
+                    struct FinishRedisMoveSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::SetRedisMoveRequest>
+                    for FinishRedisMoveSvc<T> {
+                        type Response = super::SetRedisMoveResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::SetRedisMoveRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::finish_redis_move(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = FinishRedisMoveSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

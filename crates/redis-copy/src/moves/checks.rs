@@ -1,12 +1,15 @@
 //! Checks that the record and Redis are in a state from which a command may start.
 
+use std::collections::BTreeMap;
+
 use leasehold_cli::exit::Failure;
 
 use super::Mover;
 use crate::copier::Copier;
 use crate::lock_user::RedisClient;
+use crate::monitor::Writers;
 use crate::plan::{Plan, Problem};
-use crate::record::{PreparedRedis, RESTORED_ADVICE};
+use crate::record::{FINISHED_ADVICE, PreparedRedis, RESTORED_ADVICE};
 use crate::snapshot::Snapshot;
 use crate::{Side, rejected};
 
@@ -20,6 +23,13 @@ impl Mover<'_> {
         let Self { copier: Copier { to, args, .. }, found, .. } = self;
         let (from, is_prepared) = (to.other(), found.details.redis.is_some());
         Err(rejected(match self.other_prepared_redis() {
+            // The cluster was restored from a backup that predates a move back.
+            _ if *to == Side::Cluster && found.details.is_finished && args.force && self.is_redis_open() == Some(true) => {
+                return Ok(());
+            }
+            _ if *to == Side::Cluster && found.details.is_finished && !args.allow_other_clients => {
+                FINISHED_ADVICE.to_owned()
+            }
             _ if found.owner == Some(*to) && (is_prepared || *to == Side::Redis) => {
                 format!("{to} already owns the locks: to move them to {from}, use --to {}", from.flag_value())
             }
@@ -28,7 +38,7 @@ impl Mover<'_> {
             }
             _ if *to == Side::Redis && found.is_restored() => RESTORED_ADVICE.to_owned(),
             _ if *to == Side::Cluster && found.owner != Some(Side::Redis) && self.is_redis_open() == Some(false) => {
-                "the lock user is disabled, so the locks are not on this Redis: check --to and --redis, or, after a restore, see docs/migrate.md".to_owned()
+                "the lock user is disabled, so the locks are not on this Redis: check --to and --redis, or, after a restore, see docs/runbook.md".to_owned()
             }
             _ => return Ok(()),
         }))
@@ -36,6 +46,9 @@ impl Mover<'_> {
 
     /// Returns the owner of the locks.
     pub(super) fn check_prepared(&self) -> Result<Side, Failure> {
+        if self.found.details.is_finished {
+            return Err(rejected(FINISHED_ADVICE));
+        }
         if self.found.details.redis.is_none() {
             let namespace = &self.copier.args.client.namespace;
             return Err(rejected(format!(
@@ -97,6 +110,30 @@ impl Mover<'_> {
             "another cluster or namespace has closed this Redis, and may own the locks: check --endpoints and \
              --namespace, or add --force if that cluster is gone, or was restored as this one",
         ))
+    }
+
+    /// Adds a problem for each other user that writes a lock. Returns false if a writer's user is unknown, because its
+    /// connection has ended.
+    pub(super) async fn check_writers(&mut self, plan: &mut Plan, writers: &Writers) -> bool {
+        let Copier { args, redis, redis_clients, .. } = &mut self.copier;
+        let later_clients = RedisClient::list(redis).await.unwrap_or_default();
+        let (mut others, mut are_known) = (BTreeMap::new(), true);
+        for (address, key) in writers {
+            let client = later_clients.iter().chain(&*redis_clients).find(|it| it.field("addr") == address);
+            match (client.map(|it| it.field("user")), &args.lock_user) {
+                (Some(user), Some(lock_user)) if user == lock_user => {}
+                (Some(user), Some(_)) => drop(others.insert(user, (address, key))),
+                _ => are_known = false,
+            }
+        }
+        plan.problems.extend(others.into_iter().filter(|_| !args.allow_other_login).map(|(user, (address, key))| {
+            let reason = format!(
+                "is used by the client at {address}, which logs in as {user:?}: finish the rollout of the lock user \
+                 first (--allow-other-login skips this check)"
+            );
+            Problem::new(key, reason)
+        }));
+        are_known
     }
 
     /// Closing the lock user stops nothing if the application still logs in as another user.

@@ -20,15 +20,19 @@ use leasehold_platform::random;
 use rand::Rng;
 
 use crate::args::MoveArgs;
-use crate::copier::{Copier, Procedure};
+use crate::copier::{Copier, Procedure, QUIET_MIN, in_use};
+use crate::monitor::Monitor;
 use crate::plan::Plan;
 use crate::record::{LEVEL_NEEDED, PreparedRedis, Record};
-use crate::redis_group::{RedisGroup, list_replicas};
+use crate::redis_group::{RedisGroup, SafeModules, list_replicas};
 use crate::rehearsal::Rehearsal;
 use crate::report::{self, Progress};
 use crate::selection::matches_any;
 use crate::snapshot::Snapshot;
 use crate::{Side, rejected, with_advice};
+
+/// For how long a move watches which clients write locks on Redis.
+const WATCH_TIME: Duration = Duration::from_secs(1);
 
 struct Mover<'a> {
     copier: Copier<'a>,
@@ -39,6 +43,8 @@ struct Mover<'a> {
     redis: PreparedRedis,
     /// The time that connecting took.
     setup: Duration,
+    /// For how long no client may write a lock on the closed Redis. `None` if that is not watched.
+    quiet_min: Option<Duration>,
 }
 
 pub(super) async fn prepare(args: &MoveArgs) -> Result<(), Failure> {
@@ -61,6 +67,11 @@ pub(super) async fn prepare(args: &MoveArgs) -> Result<(), Failure> {
         output::print_notice("leasehold: a move is incomplete, and both sides are closed: run `leasehold redis move`");
     } else if !args.copy.dry_run {
         mover.print_state(from);
+    }
+    if mover.found.details.is_finished && !args.copy.dry_run {
+        output::print_notice(
+            "leasehold: take a new backup before you move: an older one would restore an open cluster",
+        );
     }
     Ok(())
 }
@@ -85,18 +96,18 @@ pub(super) async fn move_locks(args: &MoveArgs) -> Result<(), Failure> {
     if to == Side::Redis {
         mover.check_redis_is_closed().await?;
     }
-    // If the source is closed, the application is already waiting, and a rehearsal would only lengthen the pause.
+    // If the source is closed, the application is already waiting, and a rehearsal would only lengthen the pause. The
+    // transfer then makes its checks.
     let is_paused = mover.was_closed(from) || (from == Side::Redis && args.copy.cut_manually);
     let mut target = None;
     if !is_paused || args.copy.dry_run || mover.is_closed_by_hand(from).await? {
-        let mut rehearsal = mover.rehearse().await?;
-        mover.check_lock_user_is_in_use(&mut rehearsal.plan);
+        let rehearsal = Box::pin(mover.rehearse_move()).await?;
         if args.copy.dry_run || !rehearsal.plan.problems.is_empty() {
             return report::print(&args.copy, to, &rehearsal.plan, Progress::Predicted, rehearsal.duration);
         }
-        mover.check_can_save().await?;
         target = Some(rehearsal.target);
     }
+    mover.check_can_save().await?;
     let Err(failure) = Box::pin(mover.transfer(target)).await else {
         mover.print_state(to);
         return Ok(());
@@ -111,7 +122,8 @@ pub(super) async fn move_locks(args: &MoveArgs) -> Result<(), Failure> {
 }
 
 pub(super) fn incomplete(failure: Failure, args: &MoveArgs) -> Failure {
-    let advice = "the move is incomplete, and both sides may be closed: run the same command again, or return with";
+    let advice = "the move is incomplete, and both sides may be closed: run the same command again (with \
+                  --allow-empty once all locks have expired), or return with";
     Failure { outcome_unknown: true, ..with_advice(failure, format!("{advice} --to {}", args.to.other().flag_value())) }
 }
 
@@ -160,6 +172,7 @@ impl<'a> Mover<'a> {
             let stays_on_redis = *to == Side::Redis && found.owner == Some(Side::Redis);
             let mut connected =
                 RedisGroup::connect(&mut copier.redis, user, others, args.force || stays_on_redis).await?;
+            connected.modules = SafeModules { names: found.details.modules.clone(), accepts_more: args.force };
             // Closing is right for any server.
             if (*to, found.owner) != (Side::Cluster, Some(Side::Cluster)) {
                 connected.ensure_one_primary().await?;
@@ -167,7 +180,8 @@ impl<'a> Mover<'a> {
             redis.servers.extend(connected.replica_addresses().chain(known.into_iter().filter(|_| !forgets_skipped)));
             group = Some(connected);
         }
-        Ok(Self { copier, group, found, redis, setup: clock.now().since(start) })
+        let quiet_min = (*to == Side::Cluster).then_some(WATCH_TIME);
+        Ok(Self { copier, group, found, redis, setup: clock.now().since(start), quiet_min })
     }
 
     /// Returns whether this command found a side closed.
@@ -204,13 +218,35 @@ impl<'a> Mover<'a> {
         Ok(rehearsal)
     }
 
+    /// Also watches Redis for lock clients that closing the lock user would not stop.
+    async fn rehearse_move(&mut self) -> Result<Rehearsal, Failure> {
+        let monitor = self.start_monitor().await?;
+        let (mut rehearsal, writers) = Monitor::during(monitor, self.rehearse()).await?;
+        let are_known = self.check_writers(&mut rehearsal.plan, &writers).await;
+        // Once Redis is closed, any writer is another user.
+        self.quiet_min = self.quiet_min.and(Some(QUIET_MIN)).filter(|_| !are_known);
+        rehearsal.duration += self.quiet_min.unwrap_or_default();
+        self.check_lock_user_is_in_use(&mut rehearsal.plan);
+        Ok(rehearsal)
+    }
+
+    async fn start_monitor(&mut self) -> Result<Option<Monitor>, Failure> {
+        let Some(duration_min) = self.quiet_min else { return Ok(None) };
+        let monitor = Monitor::start(&self.copier.redis.server, &self.copier.selection, duration_min).await?;
+        self.quiet_min = monitor.as_ref().and(self.quiet_min);
+        Ok(monitor)
+    }
+
     fn add_patterns(&mut self) {
         self.copier.record.iter_mut().for_each(|record| record.add_patterns(&self.copier.selection.patterns));
     }
 
     /// Stores the record under a new version, after which no earlier command can change either side.
     async fn claim(&mut self, owner: Side, is_closed: bool) -> Result<(), Failure> {
-        self.copier.record.iter_mut().for_each(|record| record.details.redis = Some(self.redis.clone()));
+        if let Some(record) = &mut self.copier.record {
+            record.details.redis = Some(self.redis.clone());
+            record.details.modules = self.group.iter().flat_map(|group| group.modules.names.clone()).collect();
+        }
         self.copier.store(owner, is_closed).await?;
         let Some(group) = &mut self.group else { return Ok(()) };
         group.evict_earlier_commands(&mut self.copier.redis).await
@@ -249,6 +285,26 @@ impl<'a> Mover<'a> {
             Side::Redis => self.close_redis().await?,
             Side::Cluster => self.copier.store(from, true).await?,
         }
+        let monitor = if args.force { None } else { self.start_monitor().await? };
+        let (plan, writers) = Monitor::during(monitor, self.copy(target)).await?;
+        if let Some((address, key)) = writers.first_key_value() {
+            let key = String::from_utf8_lossy(key);
+            return Err(in_use(format!(
+                "the client at {address} uses {key:?} on the closed Redis: give it the lock user"
+            )));
+        }
+        if plan.problems.is_empty() {
+            self.copier.store(to, to == Side::Redis).await?;
+            if to == Side::Redis {
+                self.open(to).await?;
+            }
+        }
+        report::print(args, to, &plan, Progress::Copied, self.copier.clock.now().since(start))
+    }
+
+    /// Writes nothing if the returned plan has problems.
+    async fn copy(&mut self, target: Option<Snapshot>) -> Result<Plan, Failure> {
+        let (to, from, is_rehearsed) = (self.copier.to, self.copier.to.other(), target.is_some());
         self.copier.probe().await?;
         let target = match target {
             Some(target) => target,
@@ -257,9 +313,9 @@ impl<'a> Mover<'a> {
         let source = self.copier.read(from).await?;
         self.copier.raise_tokens(&source).await?;
         let mut plan = self.copier.plan(&source, &target, &self.outdated_keys());
-        // Otherwise a rehearsal has found locks, which may have ended since.
-        if from == Side::Redis && args.cut_manually {
-            plan.require_lock(args, from);
+        // A rehearsal has found locks, which may have ended since.
+        if !is_rehearsed {
+            plan.require_lock(self.copier.args, from);
         }
         if plan.problems.is_empty() {
             if self.copier.selection.patterns.iter().any(|pattern| !self.found.details.patterns.contains(pattern)) {
@@ -271,12 +327,8 @@ impl<'a> Mover<'a> {
                 record.set_counters(&self.copier.selection.counters, &source);
             }
             self.copier.ensure_unused(from, &source).await?;
-            self.copier.store(to, to == Side::Redis).await?;
-            if to == Side::Redis {
-                self.open(to).await?;
-            }
         }
-        report::print(args, to, &plan, Progress::Copied, self.copier.clock.now().since(start))
+        Ok(plan)
     }
 
     fn describe_state(&self, owner: Side) -> String {

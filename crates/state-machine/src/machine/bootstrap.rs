@@ -5,9 +5,8 @@
 //! whether all nodes have joined.
 
 use super::state::StateMachine;
-use crate::codec::tail::Tail as _;
 use crate::tables::limit_overrides::LimitOverrides;
-use crate::{BootstrapCluster, LEVEL_MIN, LEVEL_RESTORE, LogTime, Outcome, Rejection, ReplacedCluster, RestoreCluster};
+use crate::{BootstrapCluster, LEVEL_MIN, LogTime, Outcome, Rejection, ReplacedCluster, RestoreCluster};
 
 impl StateMachine {
     /// Bootstraps the cluster. Only the first command takes effect; later ones return the same outcome.
@@ -29,7 +28,7 @@ impl StateMachine {
         if self.cluster().is_none() {
             self.bootstrap(&command.bootstrap);
             let tables = &mut self.tables;
-            tables.header_mut().level = tables.header().level.max(LEVEL_RESTORE).max(command.tail_level());
+            tables.header_mut().level = tables.header().level.max(command.required_level());
             for (namespace, overrides) in command.limit_overrides.iter().filter(|(_, overrides)| !overrides.is_empty())
             {
                 tables.set_limit_overrides(namespace, Some(LimitOverrides::Partial(overrides.clone())));

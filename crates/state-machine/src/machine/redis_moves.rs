@@ -1,10 +1,11 @@
 //! Closes namespaces to Redis clients (RULES.md, M130 to M133).
 
 use super::state::StateMachine;
+use crate::redis_move::{REDIS_MOVES_PER_NAMESPACE_MIN, REDIS_MOVES_RESERVED};
 use crate::validate::{self, invalid_field};
 use crate::{
-    Command, ConditionalRenew, Operation, Outcome, OwningSide, REDIS_MOVE_DETAILS_BYTES_MAX, REDIS_MOVES_MAX,
-    REDIS_USER_BYTES_MAX, RedisMove, RedisSender, Rejection, SetRedisMove,
+    Command, ConditionalRenew, LEVEL_FINISHED_MOVES, Operation, Outcome, OwningSide, REDIS_MOVE_DETAILS_BYTES_MAX,
+    REDIS_MOVES_MAX, REDIS_USER_BYTES_MAX, RedisMove, RedisSender, Rejection, SetRedisMove,
 };
 
 impl StateMachine {
@@ -65,18 +66,33 @@ impl StateMachine {
         if current.map_or(0, |current| current.version) != *previous_version || record.version == *previous_version {
             return Err(superseded("previous_version"));
         }
-        self.store_redis_move(record.clone()).map(|()| Outcome::Done)
+        let is_finishable = current.is_some_and(|current| current.user == record.user && current.is_serving());
+        if record.owner == OwningSide::Finished && (record.is_closed || !is_finishable) {
+            return Err(invalid_field(
+                "record",
+                "a move can be finished only while the cluster owns the locks and is open",
+            ));
+        }
+        let may_use_reserve = self.redis_moves_in(&record.namespace).len() < REDIS_MOVES_PER_NAMESPACE_MIN;
+        self.store_redis_move(record.clone(), may_use_reserve).map(|()| Outcome::Done)
     }
 
     pub(super) fn restore_redis_moves(&mut self, records: &[RedisMove]) {
         for record in records {
+            let mut record = record.clone();
+            if record.owner != OwningSide::Finished {
+                (record.owner, record.is_closed) = (OwningSide::Unknown, true);
+                // A command that was running at the time of the backup may have been superseded since.
+                if self.level() >= LEVEL_FINISHED_MOVES && record.version != 0 {
+                    record.version = record.version.checked_add(1).unwrap_or(1);
+                }
+            }
             // As with settings, an invalid item must not prevent the restore.
-            let _skipped =
-                self.store_redis_move(RedisMove { owner: OwningSide::Unknown, is_closed: true, ..record.clone() });
+            let _skipped = self.store_redis_move(record, true);
         }
     }
 
-    fn store_redis_move(&mut self, record: RedisMove) -> Result<(), Rejection> {
+    fn store_redis_move(&mut self, record: RedisMove, may_use_reserve: bool) -> Result<(), Rejection> {
         validate::check_namespace(&record.namespace)?;
         for (field, text, max) in
             [("user", &record.user, REDIS_USER_BYTES_MAX), ("details", &record.details, REDIS_MOVE_DETAILS_BYTES_MAX)]
@@ -88,10 +104,11 @@ impl StateMachine {
         if record.version == 0 {
             return Err(invalid_field("version", "must not be 0"));
         }
+        let reserve = if may_use_reserve && self.level() >= LEVEL_FINISHED_MOVES { REDIS_MOVES_RESERVED } else { 0 };
         let records = &mut self.tables.header_mut().redis_moves;
         match records.binary_search_by_key(&(&record.namespace, &record.user), |it| (&it.namespace, &it.user)) {
             Ok(index) => records[index] = record,
-            Err(index) if records.len() < REDIS_MOVES_MAX => records.insert(index, record),
+            Err(index) if records.len() < REDIS_MOVES_MAX + reserve => records.insert(index, record),
             Err(_) => return Err(validate::limit_reached("redis_moves_max", REDIS_MOVES_MAX as u64)),
         }
         Ok(())

@@ -31,8 +31,12 @@ fn record(namespace: &str, user: &str, version: u32, is_closed: bool) -> RedisMo
 
 /// Uses few versions, so that a copy often has the current one.
 pub fn move_step() -> impl Strategy<Value = Step> {
-    let record = (select(&NAMESPACES[..]), select(USERS), 0..4u32, any::<bool>())
-        .prop_map(|(namespace, user, version, is_closed)| record(namespace, user, version, is_closed));
+    let record = (select(&NAMESPACES[..]), select(USERS), 0..4u32, any::<bool>(), prop::bool::weighted(0.3)).prop_map(
+        |(namespace, user, version, is_closed, is_finished)| {
+            let record = record(namespace, user, version, is_closed);
+            if is_finished { RedisMove { owner: OwningSide::Finished, ..record } } else { record }
+        },
+    );
     (record, prop::option::weighted(0.2, 0..4u32))
         .prop_map(|(record, previous_version)| Step::SetRedisMove(MoveSpec { record, previous_version }))
 }
@@ -49,7 +53,9 @@ pub fn sometimes_from_redis(step: impl Strategy<Value = Step>) -> impl Strategy<
     })
 }
 
-/// Returns an open record, and one that a restore must skip.
-pub fn backup_records() -> Vec<RedisMove> {
-    vec![record(NAMESPACES[0], "ann", 1, false), record(NAMESPACES[1], "", 0, true)]
+/// Returns an open record, one that a restore must skip, and a finished one if the level has those.
+pub fn backup_records(level: u32) -> Vec<RedisMove> {
+    let finished = RedisMove { owner: OwningSide::Finished, ..record(NAMESPACES[0], "bob", 2, false) };
+    let others = [record(NAMESPACES[0], "ann", 1, false), record(NAMESPACES[1], "", 0, true)];
+    others.into_iter().chain((level >= 8).then_some(finished)).collect()
 }

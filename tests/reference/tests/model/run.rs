@@ -41,7 +41,8 @@ fn restore_command(
     // At level 4, the settings raise the level.
     let settings = if bootstrap.level >= 4 { updates::backup_settings() } else { Vec::new() };
     let pattern_states = if bootstrap.level >= 6 { tracking::backup_pattern_states() } else { Vec::new() };
-    let redis_moves = if bootstrap.level >= 7 { crate::redis_moves::backup_records() } else { Vec::new() };
+    let redis_moves =
+        if bootstrap.level >= 7 { crate::redis_moves::backup_records(bootstrap.level) } else { Vec::new() };
     RestoreCluster {
         bootstrap,
         limit_overrides,

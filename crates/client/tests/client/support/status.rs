@@ -79,6 +79,13 @@ impl ClusterService for FakeClusterService {
         Err(Status::unimplemented("not used by any test"))
     }
 
+    async fn finish_redis_move(
+        &self,
+        _: Request<v1::SetRedisMoveRequest>,
+    ) -> Result<Response<v1::SetRedisMoveResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
     async fn list_tracked(
         &self,
         _: Request<v1::ListTrackedRequest>,

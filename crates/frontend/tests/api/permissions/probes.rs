@@ -249,6 +249,11 @@ impl Probe<'_> {
             }
             "ListRedisMoves" => !client.call_grpc::<_, v1::ListRedisMovesResponse>(&method, ()).await?.moves.is_empty(),
             "SetRedisMove" => client.call_grpc::<_, ()>(&method, redis_move_request()).await.is_some(),
+            // The request is outdated, so that the record stays as the other probes expect it.
+            "FinishRedisMove" => {
+                let status = client.try_call_grpc::<_, ()>(&method, redis_move_request()).await.unwrap_err();
+                (!super::client::is_denial(status.code())).then(|| status.message().starts_with("previous_version"))?
+            }
             "ListTracked" => {
                 client.call_grpc::<_, ()>(&method, v1::ListTrackedRequest { namespace, runs: 1 }).await.is_some()
             }

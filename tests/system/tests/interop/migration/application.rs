@@ -20,7 +20,7 @@ use super::page::{PASSWORD, USER};
 /// Each lock has two workers and a fencing counter.
 pub(super) const LOCKS: [(&str, &str); 3] =
     [("lock:orders", "fence:orders"), ("lock:payments", "fence:payments"), ("mutex:report", "fence:report")];
-const TTL_MS: u64 = 8_000;
+pub(super) const TTL_MS: u64 = 8_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(4);
 const CALL_INTERVAL: Duration = Duration::from_millis(60);
 const ACQUIRE: &str =
@@ -36,6 +36,8 @@ struct Shared {
     lines: Vec<String>,
     /// The ways to the locks, for the first and the second worker of each lock.
     routes: [Vec<Route>; 2],
+    /// When the cluster last lost its data, and with it the locks that were held there.
+    cluster_lost_at: Option<Moment>,
 }
 
 pub(super) struct Application {
@@ -58,6 +60,10 @@ impl Application {
     /// Applies to new connections.
     pub(super) fn set_routes(&self, worker: usize, routes: Vec<Route>) {
         self.shared.lock().routes[worker] = routes;
+    }
+
+    pub(super) fn excuse_earlier_holds(&self) {
+        self.shared.lock().cluster_lost_at = Some(Moment::now());
     }
 
     pub(super) fn hold_count(&self) -> usize {
@@ -122,7 +128,8 @@ impl Worker {
             }
         }
         let (lock, end) = (self.lock, Moment::now().min(valid_until));
-        let lines = &mut self.shared.lock().lines;
+        let Shared { lines, cluster_lost_at, .. } = &mut *self.shared.lock();
+        is_lost &= *cluster_lost_at < Some(sent_at);
         lines.push(format!("hold {lock} {} {} {token}", start.0, end.0));
         lines.extend(is_lost.then(|| format!("lost {lock}")));
     }

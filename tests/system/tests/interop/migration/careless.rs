@@ -1,7 +1,8 @@
 //! Plays a careless operator, who follows docs/migrate.md in both directions while the application runs.
 //!
-//! Steps are skipped, repeated, interrupted or given wrong arguments, and the servers are killed. Once the cluster has
-//! been prepared, half of the workers bypass the proxy and try every server, so only the closed sides protect the locks.
+//! Steps are skipped, repeated, interrupted or given wrong arguments, moves are finished, the servers are killed, and
+//! the cluster is restored from a backup. Once it has been prepared,
+//! half of the workers bypass the proxy and try every server, so only the closed sides protect the locks.
 //!
 //! `LEASEHOLD_MOVE_SEEDS=FIRST..END` selects the sequences. A seed fixes the steps, but not their timing.
 
@@ -24,7 +25,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};
 
-use super::application::{Application, LOCKS, Route};
+use super::application::{Application, LOCKS, Route, TTL_MS};
 use super::holds::{Violations, find_violations};
 use super::page::{CONNECTION, PASSWORD, Page, start_durable_redis};
 use crate::contention::WORKLOAD_TIMEOUT;
@@ -33,9 +34,10 @@ const CONCURRENT_SEQUENCES: usize = 5;
 const MOVES_PER_SEQUENCE: usize = 4;
 const SIDES: [&str; 2] = ["cluster", "redis"];
 /// Each replaces a part of the page's command.
-const WRONG_ARGUMENTS: [(&str, &str); 11] = [
+const WRONG_ARGUMENTS: [(&str, &str); 12] = [
     (" 'mutex:*'", ""),
     ("'lock:*'", "'locks:*'"),
+    ("'lock:*' 'mutex:*'", "'locks:*' --allow-unmatched"),
     ("--redis redis://10.0.0.9:6379", "--redis redis://10.0.0.9:6379/2"),
     ("--redis redis://10.0.0.9:6379", "--redis redis://STAGING"),
     ("--redis redis://10.0.0.9:6379", "--redis redis://10.0.0.8:6379"),
@@ -77,8 +79,9 @@ struct Operator {
     is_prepared: bool,
     /// Commands that were suspended, and will continue later.
     suspended: Vec<Child>,
-    /// How long the last complete move took.
-    move_duration: Duration,
+    /// How long the last complete move to each side took.
+    move_durations: [Duration; 2],
+    backup: Option<String>,
     transcript: Vec<String>,
     counts: Counts,
 }
@@ -115,7 +118,8 @@ impl Operator {
             has_proxy: false,
             is_prepared: false,
             suspended: Vec::new(),
-            move_duration: Duration::from_millis(200),
+            move_durations: [1_500, 200].map(Duration::from_millis),
+            backup: None,
             transcript: Vec::new(),
             counts: Counts::new(),
         }))
@@ -146,7 +150,9 @@ impl Operator {
             ensure!(start.elapsed() < WORKLOAD_TIMEOUT, "the last move keeps failing");
             // The locks may all have expired, which is no mistake.
             self.run_command(&format!("move --to {}", SIDES[1 - side]), None, None).await?;
-            self.run_command("prepare --to cluster", None, None).await?;
+            for side in SIDES {
+                self.run_command(&format!("prepare --to {side}"), None, None).await?;
+            }
         }
         self.wait_for_holds().await
     }
@@ -155,7 +161,7 @@ impl Operator {
     async fn attempt(&mut self, verb: &str, side: usize) -> Result<()> {
         let right = format!("{verb} --to {}", SIDES[side]);
         loop {
-            let (choice, fault) = (self.random.random_range(0..20), self.draw_fault());
+            let (choice, fault) = (self.random.random_range(0..24), self.draw_fault());
             let wrong = *WRONG_ARGUMENTS.choose(&mut self.random).context("no arguments")?;
             let signal = *[Signal::KILL, Signal::INT, Signal::STOP].choose(&mut self.random).context("no signal")?;
             let other = ["import --replace", "export --replace", "prepare --to cluster", "prepare --to redis"];
@@ -163,15 +169,24 @@ impl Operator {
             match choice {
                 0 => return Ok(()),
                 1..=4 => drop(self.run_command(&right, Some(wrong), None).await?),
-                5..=8 => drop(self.run_command(&right, None, Some(Interruption::Signal(signal))).await?),
+                5..=8 => {
+                    let is_complete = self.run_command(&right, None, Some(Interruption::Signal(signal))).await?;
+                    if choice > 6 && !is_complete {
+                        self.count("resumed with a typo");
+                        self.run_command(&right, Some(wrong), None).await?;
+                    }
+                }
                 9 | 10 => drop(self.run_command(&right, None, Some(Interruption::Fault(fault))).await?),
                 11 => self.inject(fault).await?,
                 12 => drop(self.run_command(&format!("{verb} --to {}", SIDES[1 - side]), None, None).await?),
                 13 => drop(self.run_command(other, None, None).await?),
                 14 => self.repeat_setup().await?,
+                15 | 16 => self.finish()?,
+                17 if self.is_prepared => self.backup = Some(self.page.nodes.run_as_admin("cluster backup")?),
+                18 if self.is_prepared => self.restore().await?,
                 _ => drop(self.run_command(&right, None, None).await?),
             }
-            if self.random.random_ratio(if choice > 14 { 4 } else { 1 }, 5) {
+            if self.random.random_ratio(if choice > 18 { 4 } else { 1 }, 5) {
                 return Ok(());
             }
         }
@@ -186,6 +201,41 @@ impl Operator {
         self.transcript.push("the user is created again, and the suspended commands continue".to_owned());
         Command::from(self.page.command(&self.page.block(CONNECTION, "sh")?.text)?).output().await?;
         self.resume_suspended().await
+    }
+
+    /// The workers keep their routes to Redis, so a move that is finished too early shows.
+    fn finish(&mut self) -> Result<()> {
+        let is_finished = self.page.nodes.run_as_admin("redis finish --namespace billing").is_ok();
+        self.transcript.push(format!("finish: {is_finished}"));
+        self.count(if is_finished { "finished" } else { "not finished" });
+        if is_finished {
+            self.backup = Some(self.page.nodes.run_as_admin("cluster backup")?);
+        }
+        Ok(())
+    }
+
+    async fn restore(&mut self) -> Result<()> {
+        let is_finished = |backup: &str| backup.contains(r#"owner = "finished""#);
+        let current = self.page.nodes.run_as_admin("cluster backup")?;
+        // The page demands a new backup after `prepare`.
+        let backup = self.backup.take().filter(|old| is_finished(&current) || !is_finished(old)).unwrap_or(current);
+        self.transcript.push(format!(
+            "the cluster is restored with{}",
+            backup.rsplit("[[redis-moves]]").next().unwrap_or_default()
+        ));
+        self.count(if is_finished(&backup) { "restored after the finish" } else { "restored during a move" });
+        let (file, cluster) = (self.page.dir.path().join("backup"), &mut self.page.nodes.cluster);
+        fs::write(&file, backup)?;
+        let nodes = cluster.ids();
+        nodes.iter().try_for_each(|id| cluster.node_mut(*id).kill())?;
+        self.application.excuse_earlier_holds();
+        let grace_period = format!("{}ms", TTL_MS + 100);
+        let (file, secret) = (file.to_string_lossy(), self.page.nodes.secret_file.to_string_lossy());
+        let flags = ["--secret-file", &secret, "--restore", &file, "--grace-period", &grace_period];
+        cluster.node_mut(1).set_extra_args(&flags);
+        nodes.iter().try_for_each(|id| cluster.node_mut(*id).wipe().and_then(|()| cluster.node_mut(*id).start()))?;
+        cluster.node_mut(1).set_extra_args(&flags[..2]);
+        cluster.wait_until_ready().await
     }
 
     fn start_proxy(&mut self) -> Result<()> {
@@ -221,7 +271,10 @@ impl Operator {
         let (start, mut child) =
             (Moment::now(), command.stdout(log.try_clone()?).stderr(log).kill_on_drop(true).spawn()?);
         // The sides change in the last part of a command.
-        let delay = self.move_duration.mul_f64(rand::random_range(0.5..1.05));
+        let side = usize::from(!arguments.ends_with("move --to cluster"));
+        let duration = self.move_durations[side];
+        let delay =
+            duration.mul_f64(1.05) - duration.min(Duration::from_secs(1)).mul_f64(rand::random_range(0.0..0.55));
         if let Some(interruption) = interruption
             && timeout(delay, child.wait()).await.is_err()
         {
@@ -239,7 +292,7 @@ impl Operator {
         let printed = fs::read_to_string(log_path)?;
         self.transcript.push(format!("{arguments} {wrong:?} {interruption:?}: {is_ok}\n{printed}"));
         if is_ok && printed.starts_with("copied") {
-            self.move_duration = if interruption.is_none() { start.elapsed() } else { self.move_duration };
+            self.move_durations[side] = if interruption.is_none() { start.elapsed() } else { duration };
             self.count(if arguments.ends_with("redis") { "moves to Redis" } else { "moves to the cluster" });
         }
         if is_ok && arguments == "prepare --to cluster" {
@@ -343,7 +396,15 @@ async fn check_sequences(default_seeds: Range<u64>) -> Result<Counts> {
 async fn careless_operator_causes_no_overlap_no_loss_and_no_falling_token() -> Result<()> {
     let totals = check_sequences(0..3).await?;
     let is_long = totals.get("sequences").is_some_and(|count| *count >= 50);
-    for situation in ["moves to Redis", "left with both sides closed", "wrong arguments rejected", "suspended"] {
+    for situation in [
+        "moves to Redis",
+        "left with both sides closed",
+        "wrong arguments rejected",
+        "suspended",
+        "resumed with a typo",
+        "restored after the finish",
+        "restored during a move",
+    ] {
         ensure!(!is_long || totals.contains_key(situation), "no sequence had {situation:?}");
     }
     Ok(())
@@ -366,6 +427,31 @@ async fn starting_proxy_never_leads_to_a_cluster_that_was_not_prepared() -> Resu
             ensure!(reply != b"+OK\r\n", "the proxy led to a node");
         }
     }
+    Ok(())
+}
+
+/// Takes longer than 5 s: it moves a lock, and restarts the proxy.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn proxy_never_leads_to_a_redis_that_is_reopened_after_the_move() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    let Some(mut page) = Page::set_up().await? else { return Ok(()) };
+    page.shell(
+        "redis SET lock:first worker EX 600; locks prepare --to cluster; locks move --to cluster --allow-long-pause",
+    )?;
+    page.shell("redis ACL SETUSER locks on")?;
+    page.restart_proxy()?;
+    let address = page.proxy_address.clone();
+    let is_leasehold = || async {
+        let mut connection = RespConnection::connect(&address).await.ok()?;
+        connection.call(&["AUTH", "locks", PASSWORD]).await.ok()?;
+        Some(String::from_utf8_lossy(&connection.call(&["INFO", "server"]).await.ok()?).contains("leasehold"))
+    };
+    ensure!(eventually(WORKLOAD_TIMEOUT, "the proxy leads to a server", is_leasehold).await?);
+    page.run("Finish")?;
+    page.nodes.cluster.ids().into_iter().try_for_each(|id| page.nodes.cluster.node_mut(id).kill())?;
+    let has_no_node = || async { page.proxy_diagnostics().contains("'nodes' has no server available").then_some(()) };
+    eventually(WORKLOAD_TIMEOUT, "the proxy notices the outage", has_no_node).await?;
+    ensure!(is_leasehold().await.is_none(), "the proxy led to Redis");
     Ok(())
 }
 
