@@ -21,8 +21,7 @@ const BEHAVIOR_SUITE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Only a few locks, so that they are contended. Some libraries build a key from two or three parts.
 const LOCK_NAMES: [&str; 3] = ["contended:locks:a", "contended:locks:b", "contended:locks:c"];
 /// The lock names of the behavior suites, which take the place of the guide's `lock:*`.
-const SUITE_KEYS: &str =
-    "~py-* ~js-* ~redsync-* ~redislock-* ~lock||* ~unknown-* ~spring:tests:* ~job-lock:* ~redisson-* ~laravel-*";
+const SUITE_KEYS: &str = "~py-* ~js-* ~redsync-* ~redislock-* ~lock||* ~unknown-* ~spring:tests:* ~java-* ~job-lock:* ~redisson-* ~laravel-*";
 const WORKER_COUNT: usize = 4;
 /// The master name that Sentinel clients use.
 pub(crate) const SENTINEL_MASTER: &str = "mymaster";
