@@ -146,5 +146,5 @@ async fn errors_of_a_cache_recommend_a_separate_connection() {
         let reply = client.call(command).await;
         assert!(reply.expect_error().contains("give locks their own connection"), "{command}: {reply:?}");
     }
-    assert!(!client.call("PSETEX lock 1 me").await.expect_error().contains("own connection"));
+    assert!(!client.call("PSETEX lock 0 me").await.expect_error().contains("own connection"));
 }
