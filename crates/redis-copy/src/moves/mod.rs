@@ -221,7 +221,7 @@ impl<'a> Mover<'a> {
     /// Also watches Redis for lock clients that closing the lock user would not stop.
     async fn rehearse_move(&mut self) -> Result<Rehearsal, Failure> {
         let monitor = self.start_monitor().await?;
-        let (mut rehearsal, writers) = Monitor::during(monitor, self.rehearse()).await?;
+        let (mut rehearsal, writers) = Monitor::during(monitor, Box::pin(self.rehearse())).await?;
         let are_known = self.check_writers(&mut rehearsal.plan, &writers).await;
         // Once Redis is closed, any writer is another user.
         self.quiet_min = self.quiet_min.and(Some(QUIET_MIN)).filter(|_| !are_known);
@@ -286,7 +286,7 @@ impl<'a> Mover<'a> {
             Side::Cluster => self.copier.store(from, true).await?,
         }
         let monitor = if args.force { None } else { self.start_monitor().await? };
-        let (plan, writers) = Monitor::during(monitor, self.copy(target)).await?;
+        let (plan, writers) = Monitor::during(monitor, Box::pin(self.copy(target))).await?;
         if let Some((address, key)) = writers.first_key_value() {
             let key = String::from_utf8_lossy(key);
             return Err(in_use(format!(
