@@ -9,7 +9,7 @@ use leasehold_proto::peer::peer_server::Peer;
 use leasehold_proto::peer::{self as pb, InstallSnapshotResponse, SnapshotChunk};
 use leasehold_state_machine::storage::{SnapshotError, SnapshotReceiver};
 use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::{TransferLeaderRequest, VoteResponse};
+use openraft::raft::TransferLeaderRequest;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tonic::metadata::MetadataMap;
@@ -373,10 +373,7 @@ impl Peer for PeerService {
             if !pre_vote {
                 return self.raft.vote(vote).await.map_err(fatal_status);
             }
-            if self.failover.rejects_pre_vote(vote.vote.leader_id.node_id) {
-                return Ok(VoteResponse::new(own_vote, self.log.vote_and_last_id().1, false));
-            }
-            self.raft.pre_vote(vote).await.map_err(fatal_status)
+            self.failover.handle_pre_vote(vote).await.map_err(fatal_status)
         };
         let response = self.run_until_stopped(response).await?;
         if response.vote_granted && !pre_vote {

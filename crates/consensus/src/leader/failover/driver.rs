@@ -10,8 +10,9 @@ use futures_util::future::{Fuse, FusedFuture as _};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use openraft::async_runtime::WatchReceiver as _;
+use openraft::errors::RaftError;
 use openraft::network::{NetVote as _, RPCOption};
-use openraft::raft::{TransferLeaderRequest, VoteRequest};
+use openraft::raft::{TransferLeaderRequest, VoteRequest, VoteResponse};
 use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
@@ -27,7 +28,10 @@ use crate::raft::compat::lease_renewal::RevokedLease;
 use crate::raft::membership;
 use crate::transport::ConnectionPurpose;
 use crate::types::term::Term;
-use crate::types::{LogId, RaftId, Role, StopReason, Vote};
+use crate::types::{LogId, Role, StopReason, TypeConfig, Vote};
+
+/// No voter stores the term of a pre-vote. A lower one would be rejected by a voter that once campaigned in vain.
+const CHALLENGE_TERM: Term = Term(u64::MAX);
 
 pub(crate) struct FailoverDriver {
     leadership: Arc<Leadership>,
@@ -71,9 +75,21 @@ impl FailoverDriver {
         }
     }
 
-    pub(crate) fn rejects_pre_vote(&self, candidate: RaftId) -> bool {
-        !self.is_plain_raft.load(Ordering::Relaxed)
-            && (self.has_renewed_lease(Duration::ZERO) || !self.view().supports(candidate))
+    pub(crate) async fn handle_pre_vote(
+        &self,
+        mut request: VoteRequest<TypeConfig>,
+    ) -> Result<VoteResponse<TypeConfig>, RaftError<TypeConfig>> {
+        let candidate = request.vote.leader_id;
+        if !self.is_plain_raft.load(Ordering::Relaxed)
+            && (self.has_renewed_lease(Duration::ZERO) || !self.view().supports(candidate.node_id))
+        {
+            return Ok(VoteResponse::new(self.leadership.vote(), self.stalls.log.vote_and_last_id().1, false));
+        }
+        if candidate.term == CHALLENGE_TERM {
+            // The challenger compares the indexes itself.
+            request.last_log_id = request.last_log_id.map(|last| LogId { index: u64::MAX, ..last });
+        }
+        self.leadership.raft.pre_vote(request).await
     }
 
     /// Returns whether this node revoked the leader lease, but the leader has renewed it since, and it would have been
@@ -225,16 +241,20 @@ impl FailoverDriver {
 
     /// Holds a pre-vote, and starts an election if a quorum grants it. In openraft's own, every append cancels the
     /// round.
+    ///
+    /// The leader may append several entries per round trip, so a voter's log is often longer than the one in the
+    /// request. The logs are therefore compared when the response arrives. If that is not enough to win the election,
+    /// the new term at least stops the leader, and with it the race.
     async fn challenge(&self, vote: Vote, delay: Duration) {
         tokio::time::sleep(delay).await;
         let (raft, network) = (&self.leadership.raft, &self.leadership.network);
-        // No voter stores the term of a pre-vote. A lower one would be rejected by a voter that once campaigned in
-        // vain.
-        let request = &VoteRequest::new(Vote::new(Term(u64::MAX), *raft.node_id()), self.last_log_id());
+        let request = &VoteRequest::new(Vote::new(CHALLENGE_TERM, *raft.node_id()), self.last_log_id());
         let poll = |(id, member)| async move {
             let mut link = network.new_link(id, &member, ConnectionPurpose::Append);
             let response = link.pre_vote(request.clone(), RPCOption::new(self.heartbeat)).await;
-            response.is_ok_and(|response| response.vote_granted).then_some(id)
+            response
+                .is_ok_and(|response| response.vote_granted && response.last_log_id <= self.last_log_id())
+                .then_some(id)
         };
         let responses: FuturesUnordered<_> = membership::peers(raft).into_iter().map(poll).collect();
         // The timeout of a vote grows with slow disks, and one silent peer must not delay the next round that long.

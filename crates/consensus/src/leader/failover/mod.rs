@@ -226,8 +226,8 @@ impl Failover {
         SAMPLE_INTERVAL * self.dispensable_samples >= view.limits.fatal
     }
 
-    /// A leader may commit although its disk hangs or a majority cannot reach it. Its new entries can then outdate
-    /// every pre-vote, and followers before 0.5.0 hold none. The others first get the time to replace it.
+    /// A leader may commit although its disk hangs or a majority cannot reach it. Followers cannot see the former, and
+    /// those before 0.5.0 hold no challenge. The others first get the time to replace it.
     fn resign(&mut self, view: &FailoverView<'_>, led_for: Duration) -> Option<FailoverAction> {
         if !view.is_unreachable() {
             self.reachable_at = view.now;
