@@ -120,8 +120,8 @@ pub struct CopyArgs {
     /// Continue although the pause is long, or outlasts the TTL of a lock that is being renewed
     #[arg(long)]
     pub(super) allow_long_pause: bool,
-    /// Copy even if clients seem to be connected, a replica is unreachable, Redis has modules and no aclfile, or a
-    /// Redisson unlock could be counted twice
+    /// Copy even if clients seem to be connected, a replica is unreachable, or a Redisson unlock could be counted
+    /// twice; for `prepare`, also if Redis has modules and no aclfile
     #[arg(long)]
     pub(super) force: bool,
     #[command(flatten)]

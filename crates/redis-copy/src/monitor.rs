@@ -13,9 +13,8 @@ use super::redis_side::{READ_SCRIPT, is_lock_key};
 use super::selection::Selection;
 use super::server::{Connection, Frame, Server, command};
 
-/// Besides scripts, these commands change the lock that is their first argument.
-const WRITE_COMMANDS: &str =
-    "set setnx setex psetex mset msetnx getset del unlink delex expire pexpire expireat pexpireat hincrby";
+/// These commands change the lock that is their first argument.
+const WRITE_COMMANDS: &str = "set setnx setex psetex getset delex expire pexpire expireat pexpireat hincrby";
 
 /// The address of each client, and a lock that it has written.
 pub(super) type Writers = BTreeMap<String, Bytes>;
@@ -91,6 +90,8 @@ fn parse_write(line: &[u8], database: u32, selection: &Selection) -> Option<(Str
         ("eval" | "evalsha" | "fcall", [script, count, rest @ ..]) if script != READ_SCRIPT => {
             rest.get(..std::str::from_utf8(count).ok()?.parse().ok()?)?
         }
+        ("del" | "unlink", keys) => keys,
+        ("mset" | "msetnx", pairs) => &pairs.iter().step_by(2).cloned().collect::<Vec<_>>(),
         (name, arguments) if WRITE_COMMANDS.split(' ').any(|it| it == name) => arguments.get(..1)?,
         _ => return None,
     };
@@ -107,7 +108,11 @@ mod tests {
         let parse = |line: &str| parse_write(format!("1.5 {line}").as_bytes(), 0, &selection);
         assert_eq!(parse(r#"[0 a:1] "SET" "lock:\xc3\xa9 \"" "me""#), Some(("a:1".into(), "lock:é \"".into())));
         assert_eq!(parse(r#"[0 [::1]:1] "evalsha" "f" "2" "a" "lock:a""#), Some(("[::1]:1".into(), "lock:a".into())));
+        for line in [r#"[0 a:1] "DEL" "a" "lock:a""#, r#"[0 a:1] "MSET" "a" "me" "lock:a" "me""#] {
+            assert_eq!(parse(line), Some(("a:1".into(), "lock:a".into())), "{line}");
+        }
         for line in [
+            r#"[0 a:1] "MSET" "a" "lock:a""#,
             r#"[1 a:1] "SET" "lock:a" "me""#,
             r#"[0 lua] "SET" "lock:a" "me""#,
             r#"[0 a:1] "GET" "lock:a""#,

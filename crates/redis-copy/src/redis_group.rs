@@ -188,7 +188,12 @@ impl SafeModules {
         let names = info.lines().filter_map(|line| line.strip_prefix("module:name=")?.split(',').next());
         let mut loaded = names.filter(|name| !BUILT_IN_MODULES.contains(name)).map(str::to_owned);
         if self.accepts_more {
-            self.names.extend(loaded.by_ref());
+            for name in loaded.by_ref().filter(|name| self.names.insert(name.clone())) {
+                leasehold_cli::output::print_notice(&format!(
+                    "leasehold: --force adds the module {name:?} to the config file of Redis: if its command line or an \
+                     included file loads it too, remove that line before Redis restarts"
+                ));
+            }
         }
         Ok(loaded.find(|name| !self.names.contains(name)))
     }

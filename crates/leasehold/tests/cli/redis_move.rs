@@ -415,9 +415,8 @@ fn redis_with_a_module_keeps_its_config_file() {
     assert_fails(it.run("prepare --to cluster"), 65, "give Redis an aclfile");
     assert_eq!(std::fs::read_to_string(it.dir.path().join("redis.conf")).unwrap(), USERS);
     assert_eq!(it.open_sides(), [true, true]);
-    for arguments in ["prepare --to cluster --force", "move --to cluster"] {
-        it.run(arguments).expect_success();
-    }
+    assert!(it.run("prepare --to cluster --force").expect_success().stderr.contains("--force adds the module"));
+    it.run("move --to cluster").expect_success();
 }
 
 #[test]

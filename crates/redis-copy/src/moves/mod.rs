@@ -128,8 +128,8 @@ pub(super) fn incomplete(failure: Failure, args: &MoveArgs) -> Failure {
 }
 
 impl<'a> Mover<'a> {
-    /// Unless `forgets_skipped` is set, later commands look for an unreachable server again.
-    async fn connect(args: &'a MoveArgs, forgets_skipped: bool) -> Result<Self, Failure> {
+    /// Only `prepare --force` has a lasting effect: it forgets unreachable servers, and accepts the loaded modules.
+    async fn connect(args: &'a MoveArgs, is_forced_prepare: bool) -> Result<Self, Failure> {
         let (clock, MoveArgs { to, copy: args }) = (Clock::system(), args);
         let start = clock.now();
         let server = args.redis_server()?;
@@ -172,12 +172,12 @@ impl<'a> Mover<'a> {
             let stays_on_redis = *to == Side::Redis && found.owner == Some(Side::Redis);
             let mut connected =
                 RedisGroup::connect(&mut copier.redis, user, others, args.force || stays_on_redis).await?;
-            connected.modules = SafeModules { names: found.details.modules.clone(), accepts_more: args.force };
+            connected.modules = SafeModules { names: found.details.modules.clone(), accepts_more: is_forced_prepare };
             // Closing is right for any server.
             if (*to, found.owner) != (Side::Cluster, Some(Side::Cluster)) {
                 connected.ensure_one_primary().await?;
             }
-            redis.servers.extend(connected.replica_addresses().chain(known.into_iter().filter(|_| !forgets_skipped)));
+            redis.servers.extend(connected.replica_addresses().chain(known.into_iter().filter(|_| !is_forced_prepare)));
             group = Some(connected);
         }
         let quiet_min = (*to == Side::Cluster).then_some(WATCH_TIME);
