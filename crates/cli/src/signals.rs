@@ -8,6 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use leasehold_client::Client;
+use nix::sys::signal::{SigSet, SigmaskHow};
 use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{self, SignalKind};
 
@@ -17,7 +18,7 @@ use crate::{broken_pipe, os, output_queue};
 /// How long to wait for pending cancellations and releases before exiting.
 pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Signals that terminate a subcommand.
-pub const TERMINATION_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
+const TERMINATION_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 /// Signals that shut down a node. HUP is excluded: it is sent when a terminal closes, and conventionally makes a server
 /// reload its configuration.
 const NODE_TERMINATION_SIGNALS: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
@@ -93,6 +94,19 @@ impl Signals {
         })
         .await
     }
+}
+
+/// Runs `spawn` with all signals blocked. Its child inherits that, so no signal can end it before it calls
+/// [`unblock_signals`].
+pub fn with_signals_blocked<T>(spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    let previous = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let result = spawn();
+    previous.thread_set_mask()?;
+    result
+}
+
+pub fn unblock_signals() -> io::Result<()> {
+    Ok(SigSet::all().thread_unblock()?)
 }
 
 /// Runs `request` to completion, unless a termination signal arrives or the output pipe is closed first. In that case,

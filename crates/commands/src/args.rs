@@ -36,6 +36,15 @@ pub(crate) struct HolderArgs {
     pub(crate) value: Option<String>,
 }
 
+/// How signals reach a command that runs under a lock.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct SignalArgs {
+    /// Forward SIGTERM to CMD's whole process group, not only to CMD; for a shell script with a trap, which runs only
+    /// once the script's current command has ended
+    #[arg(long)]
+    pub(crate) signal_group: bool,
+}
+
 /// How a lock is acquired.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LockRequestArgs {

@@ -8,7 +8,7 @@ use leasehold_cli::exit::{Exit, Failure};
 use leasehold_client::{LockSpec, TTL_DEFAULT};
 
 use super::lock::{LockJob, run_locked};
-use crate::args::{HolderArgs, WaitArgs};
+use crate::args::{HolderArgs, SignalArgs, WaitArgs};
 
 #[derive(Debug, clap::Args)]
 pub struct ElectArgs {
@@ -22,6 +22,8 @@ pub struct ElectArgs {
     #[command(flatten)]
     holder: HolderArgs,
     #[command(flatten)]
+    signals: SignalArgs,
+    #[command(flatten)]
     client: ClientArgs,
     /// Command and arguments, run without a shell
     #[arg(last = true, required = true, value_name = "CMD")]
@@ -29,7 +31,7 @@ pub struct ElectArgs {
 }
 
 pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
-    let ElectArgs { name, wait, ttl, holder, client, command } = args;
+    let ElectArgs { name, wait, ttl, holder, signals, client, command } = args;
     // An election is an exclusive lock of the same name, held under a session. Its holder is the leader.
     let job = LockJob {
         description: format!("the leadership of {name}"),
@@ -43,6 +45,8 @@ pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
         actor: None,
         lock_delay: None,
         min_hold: None,
+        max_hold: None,
+        signals,
         holder,
         client,
         command,

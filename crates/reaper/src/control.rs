@@ -31,6 +31,8 @@ pub enum Instruction {
     Deadline(Moment),
     /// Forwards this signal to the command's process group.
     Signal(Signal),
+    /// Sends SIGTERM to the command, but not to its children.
+    RequestStop,
     /// Terminates all processes: SIGTERM now, and SIGKILL after this delay.
     Terminate(Duration),
 }
@@ -55,6 +57,7 @@ impl fmt::Display for Instruction {
         match self {
             Self::Deadline(moment) => write!(f, "until {}", moment_to_nanos(*moment)),
             Self::Signal(signal) => write!(f, "signal {}", signal.as_raw()),
+            Self::RequestStop => f.write_str("stop"),
             Self::Terminate(grace) => write!(f, "end {}", grace.as_millis()),
         }
     }
@@ -67,6 +70,7 @@ impl FromStr for Instruction {
         let instruction = match split_message(line) {
             ("until", Some(number)) => Some(Self::Deadline(moment_from_nanos(number))),
             ("signal", Some(number)) => signal_from_number(number).map(Self::Signal),
+            ("stop", None) => Some(Self::RequestStop),
             ("end", Some(number)) => Some(Self::Terminate(Duration::from_millis(number))),
             _ => None,
         };
@@ -237,6 +241,7 @@ mod tests {
         for instruction in [
             Instruction::Deadline(now),
             Instruction::Signal(Signal::HUP),
+            Instruction::RequestStop,
             Instruction::Terminate(Duration::from_millis(500)),
         ] {
             assert_eq!(instruction.to_string().parse::<Instruction>().unwrap(), instruction);

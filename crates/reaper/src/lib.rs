@@ -14,9 +14,9 @@ use std::time::Duration;
 use leasehold_cli::exit::{Exit, Failure, report_result};
 use leasehold_cli::os::{self, Process};
 use leasehold_cli::output::{print_notice, sanitize};
-use leasehold_cli::signals::Signals;
+use leasehold_cli::signals::{Signals, unblock_signals};
 use leasehold_client::clock::{Clock, Moment};
-use rustix::process::{Pid, Signal, WaitStatus, getpid, getppid, kill_process_group};
+use rustix::process::{Pid, Signal, WaitStatus, getpid, getppid, kill_process, kill_process_group};
 use rustix::stdio::{dup2_stdin, dup2_stdout};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
@@ -124,6 +124,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     let _ignored_signals = (Signals::for_termination()?, Signals::for_forwarding()?);
     // SIGCHLD reports both state changes of children and, as the parent-death signal, the death of the parent.
     let mut child_signals = signal(SignalKind::child()).map_err(|error| failed("signals", error))?;
+    unblock_signals().map_err(|error| failed("signals", error))?;
     // If these calls have no effect, the instruction pipe still reveals the parent's death, but processes that leave
     // the command's group may outlive the command.
     os::set_parent_death_signal(Signal::CHILD);
@@ -257,7 +258,10 @@ impl Reaper {
                 // This fails harmlessly if the group no longer exists.
                 let _ = kill_process_group(self.command_pid, signal);
             }
-            Instruction::Signal(_) => {}
+            Instruction::RequestStop if !self.has_command_exited => {
+                let _has_just_exited = kill_process(self.command_pid, Signal::TERM);
+            }
+            Instruction::Signal(_) | Instruction::RequestStop => {}
             Instruction::Terminate(grace) => self.terminate(grace),
         }
     }

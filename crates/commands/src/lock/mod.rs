@@ -18,7 +18,7 @@ use super::busy_lock::BusyLock;
 use super::lock_format::loss_reason_text;
 use super::reason_suffix;
 use super::wait_reporter::WaitReporter;
-use crate::args::{HolderArgs, LockRequestArgs};
+use crate::args::{HolderArgs, LockRequestArgs, SignalArgs};
 
 mod environment;
 mod renewal_warning;
@@ -44,6 +44,12 @@ pub struct LockArgs {
     /// early if leasehold is stopped
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     at_least: Option<Duration>,
+    /// Stop CMD and exit with 76 once the lock has been held this long, so that a job that hangs cannot keep it
+    /// (default: no limit)
+    #[arg(long, value_parser = parse_duration, value_name = "DUR", conflicts_with = "session")]
+    max_hold: Option<Duration>,
+    #[command(flatten)]
+    signals: SignalArgs,
     /// Exit with this code instead of 75 if --try or --wait does not get the lock; use 0 where a failure is retried
     #[arg(short = 'E', long, value_name = "CODE")]
     conflict_exit_code: Option<u8>,
@@ -72,6 +78,8 @@ pub(super) struct LockJob {
     pub(super) actor: Option<String>,
     pub(super) lock_delay: Option<Duration>,
     pub(super) min_hold: Option<Duration>,
+    pub(super) max_hold: Option<Duration>,
+    pub(super) signals: SignalArgs,
     pub(super) holder: HolderArgs,
     pub(super) client: ClientArgs,
     pub(super) command: Vec<OsString>,
@@ -85,19 +93,22 @@ impl LockJob {
 }
 
 pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
-    let LockArgs { names, request, at_least, conflict_exit_code, client, command } = args;
+    let LockArgs { names, request, at_least, max_hold, signals, conflict_exit_code, client, command } = args;
+    let max_hold = max_hold.filter(|max_hold| !max_hold.is_zero());
     let job = LockJob {
         description: names.join(", "),
         locks: request.lock_specs(&names),
         wait: request.wait.wait(),
         conflict_exit: conflict_exit_code.map_or(Exit::NotAcquired, Exit::Custom),
         is_quiet: request.wait.quiet,
-        at_least: at_least.unwrap_or_default(),
+        at_least: at_least.unwrap_or_default().min(max_hold.unwrap_or(Duration::MAX)),
         ttl: request.ttl(),
         session: request.session,
         actor: request.actor,
         lock_delay: request.lock_delay,
         min_hold: request.min_hold,
+        max_hold,
+        signals,
         holder: request.holder,
         client,
         command,
@@ -238,10 +249,10 @@ async fn run_and_release(
     let mut environment = environment::command_env(&guard, &job.client);
     environment.0.extend(os::start_notify_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
     let connection = job.client.connection.settings();
-    let held_locks = HeldLocks { description: &job.description, guard: &guard, ttl: job.ttl };
+    let held_locks = HeldLocks { description: &job.description, guard: &guard, ttl: job.ttl, max_hold: job.max_hold };
     let outcome = tokio::select! {
         biased;
-        outcome = supervise(&job.command, &environment, &connection, &held_locks, signals) => outcome?,
+        outcome = supervise(&job.command, &environment, &connection, &held_locks, signals, job.signals) => outcome?,
         never = renewal_warning::warn_on_stalled_renewal(&held_locks) => match never {},
     };
     guard.set_exit_status(Exit::LockLost.code().into());

@@ -3,14 +3,13 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::os::unix::process::ExitStatusExt as _;
 use std::time::Duration;
 
 use leasehold_cli::connection::ConnectionSettings;
 use leasehold_cli::exit::Failure;
 use leasehold_cli::os;
-use leasehold_cli::output::{print_notice, sanitize};
-use leasehold_cli::signals::{Signals, TERMINATION_SIGNALS, exit_code};
+use leasehold_cli::output::{format_duration, print_notice, sanitize};
+use leasehold_cli::signals::{Signals, exit_code, with_signals_blocked};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report};
@@ -21,6 +20,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use super::environment::Environment;
 use super::terminal::{StopAction, Terminal};
+use crate::args::SignalArgs;
 use crate::lock_format::loss_reason_text;
 
 /// The delay between SIGTERM and SIGKILL after the cluster has reported the lock as lost. It is short because another
@@ -36,6 +36,7 @@ pub(super) struct HeldLocks<'a> {
     pub(super) description: &'a str,
     pub(super) guard: &'a MultiGuard,
     pub(super) ttl: Duration,
+    pub(super) max_hold: Option<Duration>,
 }
 
 #[derive(Debug)]
@@ -57,6 +58,7 @@ pub(super) async fn supervise(
     connection: &ConnectionSettings,
     held_locks: &HeldLocks<'_>,
     signals: &mut Signals,
+    signal_args: SignalArgs,
 ) -> Result<CommandOutcome, Failure> {
     let failed = |error| Failure::internal(format!("cannot start the command's supervisor process (reaper): {error}"));
     // Adopt the reaper's descendants if it dies.
@@ -64,7 +66,7 @@ pub(super) async fn supervise(
     let mut forwarded_signals = Signals::for_forwarding()?;
     let ControlChannel { instructions, mut reports, reaper_pipes } =
         ControlChannel::new(Some(connection)).map_err(failed)?;
-    let mut supervisor = Supervisor::new(held_locks, instructions);
+    let mut supervisor = Supervisor::new(held_locks, instructions, signal_args);
     let mut reaper = supervisor.start_reaper(&reaper_pipes, command, environment).map_err(failed)?;
     let mut reaper_pipes = Some(reaper_pipes);
     let mut deadline_ticker = interval(DEADLINE_UPDATE_INTERVAL.min(held_locks.ttl / 30).max(Duration::from_millis(5)));
@@ -112,6 +114,8 @@ pub(super) async fn supervise(
 struct Supervisor<'a> {
     held_locks: &'a HeldLocks<'a>,
     to_reaper: MessageSender,
+    signal_args: SignalArgs,
+    started_at: Moment,
     terminal: Option<Terminal>,
     /// Whether the command gets the terminal whenever this job is in the foreground.
     shares_terminal: bool,
@@ -138,12 +142,14 @@ struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    fn new(held_locks: &'a HeldLocks<'a>, to_reaper: MessageSender) -> Self {
+    fn new(held_locks: &'a HeldLocks<'a>, to_reaper: MessageSender, signal_args: SignalArgs) -> Self {
         let (clock, margins) = (Clock::system(), SignalMargins::from_ttl(held_locks.ttl));
         let deadline = clock.now().after(held_locks.guard.deadline_left());
         Self {
             held_locks,
             to_reaper,
+            signal_args,
+            started_at: clock.now(),
             terminal: Terminal::open_controlling(),
             shares_terminal: false,
             clock,
@@ -178,7 +184,8 @@ impl<'a> Supervisor<'a> {
                 None => reaper.env_remove(name),
             };
         }
-        let reaper = reaper.spawn()?;
+        // A new reaper takes a moment to leave this job's process group and to install its signal handlers.
+        let reaper = with_signals_blocked(|| reaper.spawn())?;
         detach_stdio();
         Ok(reaper)
     }
@@ -231,7 +238,9 @@ impl<'a> Supervisor<'a> {
         // SIGHUP is not a stop request, because many programs use it to reload their settings.
         self.is_stop_requested |= signal != Signal::HUP;
         self.record_signal(signal);
-        self.to_reaper.send(&Instruction::Signal(signal));
+        // Programs such as Celery and Terraform stop their children in order, which needs them alive.
+        let is_for_command = signal == Signal::TERM && !self.signal_args.signal_group;
+        self.to_reaper.send(&if is_for_command { Instruction::RequestStop } else { Instruction::Signal(signal) });
     }
 
     fn handle_forwarded_signal(&mut self, signal: Signal) {
@@ -251,11 +260,23 @@ impl<'a> Supervisor<'a> {
         if self.loss_reason.is_none() {
             self.deadline = now.after(self.held_locks.guard.deadline_left());
             self.to_reaper.send(&Instruction::Deadline(self.deadline));
+            self.check_max_hold(now);
         }
         if self.deadline.since(now) <= self.margins.sigkill / 2 {
             self.is_reaper_overdue = true;
             descendants::send_sigkill_to_all(self.process_group);
             self.handle_lease_expiring();
+        }
+    }
+
+    /// The lease is not in danger, so the command gets as long to stop as when the lease is about to expire. The
+    /// deadline no longer advances, which also ends the wait for a process that cannot be killed.
+    fn check_max_hold(&mut self, now: Moment) {
+        let passed = self.held_locks.max_hold.filter(|max_hold| now.since(self.started_at) >= *max_hold);
+        if let Some(max_hold) = passed {
+            let SignalMargins { sigterm, sigkill } = self.margins;
+            self.to_reaper.send(&Instruction::Terminate(sigterm.saturating_sub(sigkill)));
+            self.record_loss(format!("its maximum hold of {} has passed", format_duration(max_hold)));
         }
     }
 
@@ -304,13 +325,6 @@ impl<'a> Supervisor<'a> {
             descendants::kill_and_reap_all(self.process_group, KILL_TIMEOUT).await;
         }
         self.reclaim_terminal();
-        // A new reaper takes a moment to leave this job's process group and to install its signal handlers. If Ctrl-C or
-        // a service manager kills it by then, the command has not started, and the job ends as if that had been killed.
-        let early_signal = status.as_ref().ok().filter(|_| self.process_group.is_none()).and_then(|it| it.signal());
-        if let Some(signal) = TERMINATION_SIGNALS.into_iter().find(|signal| Some(signal.as_raw()) == early_signal) {
-            self.killed_by = Some(signal);
-            self.handle_termination_signal(signal);
-        }
         let reached_wrapper = self.killed_by.is_some_and(|signal| self.received_signals.contains(&signal));
         let shared_signal = self.killed_by.filter(|_| reached_wrapper || self.was_interrupted);
         let is_stop_requested = self.is_stop_requested || self.was_interrupted;

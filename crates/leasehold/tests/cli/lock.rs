@@ -90,15 +90,48 @@ fn consul_1210_sigquit_is_forwarded_to_command() {
 }
 
 #[test]
-fn signals_are_forwarded_to_whole_process_group() {
+fn signal_group_forwards_sigterm_to_whole_process_group() {
     let cluster = Cluster::start();
     let script = "trap 'wait; echo parent; exit 7' TERM; \
                   sh -c 'trap \"echo child; exit 0\" TERM; echo ready; while :; do sleep 0.02; done' & wait";
-    let mut process = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", script]));
-    assert_eq!(process.read_line(), "ready");
-    process.signal(Signal::TERM);
-    let run = process.wait();
-    assert_eq!((run.code, run.stdout.as_str()), (7, "child\nparent\n"), "{run:?}");
+    for subcommand in ["lock", "elect"] {
+        let args = [subcommand, "a", "--signal-group", "--", "sh", "-c", script];
+        let mut process = BackgroundProcess::start(&mut cluster.command(args));
+        assert_eq!(process.read_line(), "ready");
+        process.signal(Signal::TERM);
+        let run = process.wait();
+        assert_eq!((run.code, run.stdout.as_str()), (7, "child\nparent\n"), "{run:?}");
+    }
+}
+
+/// The parent stops its child with SIGUSR1. A signal to the group would reach the child first, and end it otherwise.
+#[test]
+fn only_sigterm_is_forwarded_to_command_alone() {
+    let cluster = Cluster::start();
+    let script = "trap 'kill -USR1 $!; wait; exit 7' TERM; trap 'wait; exit 7' HUP; sh -c 'trap \"echo asked; exit\" USR1; \
+                  trap \"echo signaled; exit\" HUP; echo ready; while :; do sleep 0.02; done' & wait";
+    for (signal, output) in [(Signal::TERM, "asked\n"), (Signal::HUP, "signaled\n")] {
+        let mut process = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", script]));
+        assert_eq!(process.read_line(), "ready");
+        process.signal(signal);
+        let run = process.wait();
+        assert_eq!((run.code, run.stdout.as_str()), (7, output), "{run:?}");
+    }
+}
+
+#[test]
+fn max_hold_stops_command_and_exits_76() {
+    let cluster = Cluster::start();
+    // The second command needs SIGKILL. Both outlive their TTL first.
+    for trap in ["echo told; exit 0", ""] {
+        let script = format!("trap '{trap}' TERM; while :; do sleep 0.02; done");
+        let run = cluster.run(["lock", "a", "--ttl", "3s", "--max-hold", "3500ms", "--", "sh", "-c", &script]);
+        assert_eq!((run.code, run.stdout.is_empty(), cluster.holder_count("a")), (76, trap.is_empty(), 0), "{run:?}");
+        assert!(run.stderr.contains("lost a: its maximum hold of 3s 500ms has passed"), "{run:?}");
+    }
+    assert_eq!(cluster.run(["lock", "a", "--max-hold", "1h", "--", "sh", "-c", "exit 3"]).code, 3);
+    let shared = cluster.run(["lock", "a", "--max-hold", "1h", "--session", &"1".repeat(32), "--", "true"]);
+    assert!(shared.code != 0 && shared.stderr.contains("cannot be used with"), "{shared:?}");
 }
 
 /// Under a service manager there is no terminal or shell to signal the command, so the wrapper must forward the
