@@ -4,18 +4,20 @@ use std::fmt;
 
 use leasehold_proto::v1::LossReason;
 
+const MAX_HOLD_NOTE: &str = "its maximum hold has passed";
+
 /// Why a lock or its session was lost.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Loss {
     /// The lease or session was not renewed in time, according to this client's clock. The cluster grants the locks to
     /// other clients only after this point.
     Expired,
-    /// The cluster reported that the grant has ended.
+    /// The cluster reported that the grant has ended, or its [maximum hold](Self::is_max_hold) has passed.
     Ended {
         /// Why it ended, if known.
         reason: Option<LossReason>,
-        /// The reason given for a force-release. Empty for other losses, and for a single lock with its own lease,
-        /// because the client does not watch it.
+        /// The reason given for a force-release. Empty for the cluster's other reasons, and for a single lock with its
+        /// own lease, because the client does not watch it.
         note: String,
     },
     /// The cluster reported that the session has ended, and all its grants with it.
@@ -28,6 +30,17 @@ pub enum Loss {
 }
 
 impl Loss {
+    /// A variant of its own would break the programs that match on all of them.
+    pub(crate) fn max_hold() -> Self {
+        Self::from_reason(LossReason::Expired, MAX_HOLD_NOTE)
+    }
+
+    /// Returns whether the lock was lost because its [maximum hold](crate::LockBuilder::max_hold) has passed.
+    #[must_use]
+    pub fn is_max_hold(&self) -> bool {
+        matches!(self, Self::Ended { reason: Some(LossReason::Expired), note } if note == MAX_HOLD_NOTE)
+    }
+
     /// Returns the loss for a grant that the cluster reported as ended.
     pub(crate) fn from_reason(reason: LossReason, note: &str) -> Self {
         Self::Ended { reason: reason_if_known(reason), note: note.to_owned() }
@@ -35,7 +48,7 @@ impl Loss {
 
     /// Returns whether the cluster reported the loss, in which case there is nothing to release.
     pub(crate) fn is_reported_by_cluster(&self) -> bool {
-        matches!(self, Self::Ended { .. } | Self::SessionEnded { .. })
+        matches!(self, Self::Ended { .. } | Self::SessionEnded { .. }) && !self.is_max_hold()
     }
 }
 
@@ -52,6 +65,7 @@ pub(crate) fn describe_reason(reason: LossReason) -> String {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (summary, reason, note) = match self {
+            _ if self.is_max_hold() => return f.write_str(MAX_HOLD_NOTE),
             Self::Expired => return f.write_str("its lease was not renewed in time"),
             Self::Closed => return f.write_str("the client was closed"),
             Self::Ended { reason: Some(LossReason::Forced), note } => ("force-released", None, note.as_str()),

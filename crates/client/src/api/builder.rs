@@ -90,6 +90,22 @@ impl<M> LockBuilder<M, OwnLease> {
         self
     }
 
+    /// Sets a maximum hold, so that work that hangs cannot hold the lock forever. That long after the grant, the guard
+    /// is lost ([`Loss::is_max_hold`](crate::Loss::is_max_hold)), and renewals stop. The work may still be running, so
+    /// the lock is free only once the guard is dropped, or one TTL later. The default is zero, for no maximum.
+    /// [`Guard::release`] reports only the cluster's response, so check [`Guard::loss`] first.
+    ///
+    /// Other locks depend on a session's renewals, so only a lock with its own lease accepts this:
+    /// ```compile_fail,E0599
+    /// # fn max_hold(client: leasehold_client::Client) {
+    /// let _ = client.lock("orders").max_hold(std::time::Duration::from_secs(600));
+    /// # }
+    /// ```
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.builder.set_max_hold(max_hold);
+        self
+    }
+
     /// Acquires without a guard: the client neither renews the lease nor releases the lock.
     pub async fn acquire_raw(self, wait: Wait) -> Result<Acquisition, Error> {
         acquire_raw(self.builder.inner(), &self.builder.build_spec()?, wait).await

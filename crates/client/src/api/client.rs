@@ -221,6 +221,7 @@ impl Client {
         let sessions = sessions.iter().filter_map(Weak::upgrade).filter(is_unused);
         let closing = sessions.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
         let mut own_leases = inner.renewer.take_own_leases();
+        own_leases.extend(inner.task_locks.leases_past_max_hold());
         own_leases.retain(|lease| !in_use.contains(&lease.id));
         let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
         let all = with_timeout(inner.time_until(deadline), join(join_all(closing), join_all(closing_own))).await;

@@ -50,6 +50,12 @@ impl LockSetBuilder<OwnLease> {
         self
     }
 
+    /// Sets a maximum hold; see [`LockBuilder::max_hold`](crate::LockBuilder::max_hold).
+    pub fn max_hold(mut self, max_hold: Duration) -> Self {
+        self.builder.set_max_hold(max_hold);
+        self
+    }
+
     /// Acquires without a guard: the client neither renews the lease nor releases the locks.
     pub async fn acquire_raw(self, wait: Wait) -> Result<Acquisition, Error> {
         acquire_raw(self.builder.inner(), &self.builder.build_spec()?, wait).await

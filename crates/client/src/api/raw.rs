@@ -95,6 +95,10 @@ pub(crate) async fn acquire_raw(
     spec: &AcquireSpec,
     wait: Wait,
 ) -> Result<Acquisition, Error> {
+    if spec.max_hold.is_some() {
+        let problem = "a lock without a guard is not renewed: limit it with its TTL".to_owned();
+        return Err(Error::Options { field: "max_hold", problem });
+    }
     let wait_deadline = deadline_for_wait(inner, wait);
     match execute_acquire(inner, spec, wait, wait_deadline, None).await? {
         AcquireOutcome::Acquired(acquired) => Ok(Acquisition::Acquired(acquired)),

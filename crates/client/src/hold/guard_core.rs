@@ -55,9 +55,11 @@ impl GuardCore {
         inner: &Arc<ClientInner>,
         namespace: String,
         ttl: Duration,
+        max_hold: Option<Duration>,
         acquired: Acquired,
     ) -> Self {
-        let lease = Arc::new(HeldLease::new(LeaseKind::OwnLease, acquired.lease, ttl, acquired.deadline));
+        let lease = HeldLease::new(LeaseKind::OwnLease, acquired.lease, ttl, acquired.deadline);
+        let lease = Arc::new(lease.with_max_hold(max_hold.map(|max_hold| inner.clock.now().after(max_hold))));
         let key = inner.renewer.register(lease.clone());
         let grants = Arc::new(HeldGrants::new(lease, acquired.grants).with_slots(acquired.slots));
         // A single lock needs no monitor: it ends together with its lease, which the renewals detect.

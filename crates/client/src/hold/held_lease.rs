@@ -30,6 +30,8 @@ pub(crate) struct HeldLease {
     pub(crate) kind: LeaseKind,
     /// The requested TTL, which determines the renewal interval.
     pub(crate) ttl: Duration,
+    /// When the lease is lost in spite of renewals.
+    max_hold_ends_at: Option<Moment>,
     state: Mutex<LeaseState>,
     /// Whether another client may also be renewing the lease, because its id was exposed to the caller or supplied by
     /// the caller.
@@ -51,7 +53,11 @@ impl HeldLease {
     pub(crate) fn new(kind: LeaseKind, id: LeaseId, ttl: Duration, deadline: Moment) -> Self {
         let state = Mutex::new(LeaseState { deadline, force_release_count: 0, loss: None });
         let (is_shared, loss_token) = (AtomicBool::new(false), CancellationToken::new());
-        Self { id, kind, ttl, state, is_shared, loss_token, recheck_notify: Notify::new() }
+        Self { id, kind, ttl, max_hold_ends_at: None, state, is_shared, loss_token, recheck_notify: Notify::new() }
+    }
+
+    pub(crate) fn with_max_hold(self, max_hold_ends_at: Option<Moment>) -> Self {
+        Self { max_hold_ends_at, ..self }
     }
 
     /// Records that the caller has the lease id and may pass it to other clients.
@@ -63,17 +69,28 @@ impl HeldLease {
         self.is_shared.load(Ordering::Acquire)
     }
 
+    /// Returns when the lease is lost if no further renewal succeeds.
     pub(crate) fn deadline(&self) -> Moment {
-        self.state.lock().deadline
+        self.limit_to_max_hold(self.state.lock().deadline)
+    }
+
+    fn limit_to_max_hold(&self, deadline: Moment) -> Moment {
+        self.max_hold_ends_at.map_or(deadline, |end| end.min(deadline))
     }
 
     /// Returns whether the lease is still held. Reads the clock. A lost lease stays lost.
     pub(crate) fn is_held(&self, clock: &Clock) -> bool {
         let mut state = self.state.lock();
-        if state.loss.is_none() && clock.now() >= state.deadline {
-            state.loss = Some(Loss::Expired);
+        let deadline = self.limit_to_max_hold(state.deadline);
+        if state.loss.is_none() && clock.now() >= deadline {
+            let is_max_hold = deadline < state.deadline;
+            state.loss = Some(if is_max_hold { Loss::max_hold() } else { Loss::Expired });
             drop(state);
             self.loss_token.cancel();
+            if is_max_hold {
+                // Work that hangs never sees the loss.
+                tracing::warn!(lease = %self.id, "lost a lock: its maximum hold has passed");
+            }
             return false;
         }
         state.loss.is_none()
@@ -148,7 +165,7 @@ impl ParentLease {
     pub(crate) fn may_be_alive(&self, clock: &Clock) -> bool {
         match self {
             Self::RenewedLocally(lease) => {
-                !lease.is_end_confirmed() && (lease.is_shared() || clock.now() < lease.deadline())
+                !lease.is_end_confirmed() && (lease.is_shared() || clock.now() < lease.state.lock().deadline)
             }
             Self::RenewedExternally => true,
         }

@@ -15,6 +15,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::clock::{Clock, Moment};
 use crate::hold::held_grants::HeldGrants;
+use crate::hold::held_lease::HeldLease;
 use crate::hold::inner::ClientInner;
 use crate::ids::{LeaseId, Token};
 use crate::loss::Loss;
@@ -89,6 +90,13 @@ impl TaskLocks {
         let locks = self.locks.lock();
         let others = locks.values().map(|(_, grants)| grants).filter(|grants| !grants.belongs_to_current_task());
         others.filter(|grants| !grants.releasable_grants().is_empty()).map(|grants| grants.lease.id.clone()).collect()
+    }
+
+    /// Returns the leases whose maximum hold has passed. The renewer has dropped them, but they may still be alive.
+    pub(crate) fn leases_past_max_hold(&self) -> Vec<Arc<HeldLease>> {
+        let locks = self.locks.lock();
+        let leases = locks.values().map(|(_, grants)| &grants.lease);
+        leases.filter(|lease| lease.loss().is_some_and(|loss| loss.is_max_hold())).cloned().collect()
     }
 
     /// Returns the grants of the guard that has this token. Takes linear time.

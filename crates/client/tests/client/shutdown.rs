@@ -194,3 +194,17 @@ async fn shutdown_closes_session_that_is_still_opening() {
     assert!(closing.await.unwrap());
     assert!(matches!(opening.await.unwrap(), Err(Error::Closed)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_releases_own_lock_whose_maximum_hold_has_passed() {
+    let fake = Fake::new();
+    let client = fake.client("a");
+    let request = client.lock("x").own_lease().ttl(600 * SECOND).max_hold(SECOND);
+    let raw = request.clone().acquire_raw(leasehold_client::Wait::Try).await;
+    assert!(matches!(raw, Err(Error::Options { field: "max_hold", .. })), "{raw:?}");
+    let guard = request.acquire().await.unwrap();
+    assert!(guard.lost().await.is_max_hold());
+    assert!(fake.client("b").get("x").await.unwrap().is_held());
+    assert!(client.shutdown(20 * SECOND).await);
+    assert!(!fake.client("b").get("x").await.unwrap().is_held());
+}

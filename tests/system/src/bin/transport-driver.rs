@@ -325,7 +325,7 @@ impl Request {
         let outcome = match options.get("actor") {
             Some(actor) => acquire!(builder.actor(client.actor(actor)), wait),
             None if ttl.is_zero() => acquire!(builder, wait),
-            None => acquire!(builder.own_lease().ttl(ttl), wait),
+            None => acquire!(builder.own_lease().ttl(ttl).max_hold(duration("max_hold")), wait),
         };
         Ok(outcome.map(AnyGuard::Plain))
     }

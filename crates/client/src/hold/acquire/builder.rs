@@ -86,6 +86,10 @@ impl AcquireBuilder {
         self.spec.min_hold_ms = if min_hold.is_zero() { 0 } else { ceil_millis(min_hold) };
     }
 
+    pub(crate) fn set_max_hold(&mut self, max_hold: Duration) {
+        self.spec.max_hold = (!max_hold.is_zero()).then_some(max_hold);
+    }
+
     /// Builds the request, filling in the client's owner if the locks have their own lease. The cluster enforces the
     /// limits.
     pub(crate) fn build_spec(&self) -> Result<AcquireSpec, Error> {
@@ -150,7 +154,7 @@ impl AcquireBuilder {
                 let acquiring = async {
                     let outcome = execute_acquire(inner, &spec, wait, wait_deadline, None).await?;
                     to_guard_outcome(outcome, |acquired| {
-                        GuardCore::with_own_lease(inner, spec.namespace.clone(), *ttl, acquired)
+                        GuardCore::with_own_lease(inner, spec.namespace.clone(), *ttl, spec.max_hold, acquired)
                     })
                 };
                 inner.shutdown_gate.run_unless_closed(Box::pin(acquiring)).await

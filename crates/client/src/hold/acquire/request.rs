@@ -28,6 +28,8 @@ pub(crate) struct AcquireSpec {
     pub(crate) actor: String,
     pub(crate) lock_delay_ms: u64,
     pub(crate) min_hold_ms: u64,
+    /// Only for a lock with its own lease. It is not sent.
+    pub(crate) max_hold: Option<Duration>,
     pub(crate) value: Vec<u8>,
     /// The lease or session that the grants are attached to, if it can outlive this request.
     pub(crate) parent_lease: Option<ParentLease>,
@@ -57,6 +59,7 @@ impl AcquireSpec {
             actor: String::new(),
             lock_delay_ms: 0,
             min_hold_ms: 0,
+            max_hold: None,
             value: Vec::new(),
             parent_lease: None,
         }
