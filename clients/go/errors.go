@@ -87,7 +87,7 @@ func (e *HeldError) Is(target error) bool { return target == ErrHeld }
 type LostError struct {
 	// Names lists the lost locks. Locks that were acquired together are lost together.
 	Names []string
-	// Reason is one of "expired", "forced", "released", "cancelled", "lease_closed" or "unknown".
+	// Reason is one of "expired", "max_hold", "forced", "released", "cancelled", "lease_closed" or "unknown".
 	Reason string
 	// Note is the message left by the operator who force-released the lock.
 	Note string
@@ -97,6 +97,7 @@ type LostError struct {
 
 var lossDescriptions = map[string]string{
 	"expired":      "it could not be renewed in time",
+	"max_hold":     "its maximum hold has passed",
 	"forced":       "it was force-released",
 	"released":     "it was released elsewhere",
 	"cancelled":    "its request was cancelled",

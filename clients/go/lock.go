@@ -191,7 +191,7 @@ func (c *lockContext) Value(key any) any {
 func (l *Locks) newLock(ctx context.Context, h *hold.Hold, spec *acquireSpec) (*Lock, error) {
 	inner, cancel := context.WithCancelCause(ctx)
 	c := &claim{client: l, hold: h, cancel: cancel, startedAt: spec.startedAt}
-	if outcome := h.Claim(c, spec.MinHold > 0); outcome != nil {
+	if outcome := h.Claim(c, spec.MinHold > 0, spec.maxHold); outcome != nil {
 		cancel(nil)
 		return nil, acquireError(h, outcome)
 	}

@@ -189,7 +189,7 @@ func (l *Locks) checkConfig() error {
 // newSpec returns the spec even with an error, so that the failure can be reported.
 func (l *Locks) newSpec(name string, options []Option) (*acquireSpec, error) {
 	params := connection.Params{Locks: []connection.Lock{{Name: name}}, Namespace: l.config.Namespace, Owner: l.config.Owner, TTL: l.config.TTL}
-	spec := &acquireSpec{Params: params, maxWait: -1, startedAt: l.now()}
+	spec := &acquireSpec{Params: params, maxWait: -1, maxHold: never, startedAt: l.now()}
 	for _, option := range options {
 		option.apply(spec)
 	}

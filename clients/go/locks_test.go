@@ -108,6 +108,21 @@ func TestCloseWaitsOnlyForLocksWhoseContextIsInUse(t *testing.T) {
 	must(t, receive(t, "Close", closed))
 }
 
+func TestReleaseAfterCloseFreesLockThatWasLeftToExpire(t *testing.T) {
+	fake := newTestFake(t)
+	locks, other := fake.Client(Config{}), fake.Client(Config{})
+	lock := acquire(t, locks, "orders", TTL(time.Hour))
+	lock.Context()
+	if err := locks.Close(); err == nil || !strings.Contains(err.Error(), "left to expire") {
+		t.Fatalf("Close returned %v", err)
+	}
+	if _, err := other.TryAcquire(testContext(t), "orders"); !errors.Is(err, ErrHeld) {
+		t.Fatalf("a try-lock returned %v", err)
+	}
+	must(t, lock.Release())
+	acquire(t, other, "orders", MaxWait(0))
+}
+
 func TestWatcherReportsWhyItEnded(t *testing.T) {
 	for _, want := range []error{nil, context.Canceled, ErrClosed} {
 		locks := newTestFake(t).Client(Config{})

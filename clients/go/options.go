@@ -18,6 +18,7 @@ type Option interface{ apply(*acquireSpec) }
 type acquireSpec struct {
 	connection.Params
 	maxWait   time.Duration // negative: no limit; 0: do not wait
+	maxHold   time.Duration
 	atLeast   time.Duration
 	reentrant *Reentrant
 	startedAt time.Duration
@@ -71,6 +72,17 @@ func MinHold(duration time.Duration) Option {
 		duration = hold.SaturatingAdd(duration, time.Millisecond-1).Truncate(time.Millisecond)
 	}
 	return optionFunc(func(spec *acquireSpec) { spec.MinHold = max(duration, 0) })
+}
+
+// MaxHold keeps work that hangs from holding the lock forever. That long after the grant, the lock is lost with the reason "max_hold",
+// and renewals stop. The work may still be running, so the lock is free only once it is released, or one [TTL] later.
+//
+// The default is 0, for no maximum. Any other duration must be at least 1ms.
+func MaxHold(duration time.Duration) Option {
+	if duration == 0 {
+		duration = never
+	}
+	return optionFunc(func(spec *acquireSpec) { spec.maxHold = min(duration, never) })
 }
 
 // AtLeast makes [Lock.Release] block until the lock has been held for the given time, unless the lock is lost or the context passed to
@@ -134,6 +146,9 @@ func (spec *acquireSpec) validate() error {
 	}
 	if spec.MinHold > 0 && spec.MinHold < time.Millisecond {
 		return fmt.Errorf("leasehold: MinHold %s is less than 1ms: multiply it by a unit, such as time.Second", spec.MinHold)
+	}
+	if spec.maxHold < time.Millisecond {
+		return fmt.Errorf("leasehold: MaxHold %s is less than 1ms: use a positive number times a unit, such as time.Second", spec.maxHold)
 	}
 	if !utf8.ValidString(spec.Value) {
 		return errors.New("leasehold: the value is not valid UTF-8: encode binary data, for example as base64")

@@ -18,9 +18,9 @@ const reentrantAdvice = "to re-enter the lock, pass one leasehold.NewReentrant()
 // the handle already holds, without a request to the cluster. Each acquire returns its own [Lock] with the same fencing token, and the
 // last release frees the lock. Re-entering a lost lock returns the [*LostError].
 //
-// Only the options of the first acquire apply, and a re-entry with a longer [MinHold] fails. A re-entry can name any of the locks that
-// were acquired together, each in the same mode, or as [Shared] if it is held exclusively. Any other request that includes a held lock
-// fails with [ErrDeadlock].
+// Only the options of the first acquire apply, and a re-entry with a longer [MinHold] or a shorter [MaxHold] fails. A re-entry can name
+// any of the locks that were acquired together, each in the same mode, or as [Shared] if it is held exclusively. Any other request that
+// includes a held lock fails with [ErrDeadlock].
 //
 // A handle identifies one holder: create one per task, and pass it to nested calls as an argument. Goroutines that share a handle do not
 // exclude each other.
@@ -38,6 +38,7 @@ func (r *Reentrant) apply(spec *acquireSpec) { spec.reentrant = r }
 type reentrantGrant struct {
 	handle  *Reentrant
 	minHold time.Duration
+	maxHold time.Duration
 	lock    *Lock // never returned to the application
 }
 
@@ -49,7 +50,7 @@ func (r *Reentrant) acquire(ctx context.Context, client *Locks, spec *acquireSpe
 	if err != nil {
 		return nil, err
 	}
-	g := &reentrantGrant{handle: r, minHold: spec.MinHold, lock: lock}
+	g := &reentrantGrant{handle: r, minHold: spec.MinHold, maxHold: spec.maxHold, lock: lock}
 	entry := g.enter(ctx, spec)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,6 +82,10 @@ func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpe
 		if spec.MinHold > g.minHold {
 			names := strings.Join(spec.names(), ", ")
 			return nil, fmt.Errorf("leasehold: cannot re-enter %s with a longer minimum hold: request it in the outermost acquire", names)
+		}
+		if spec.maxHold < g.maxHold {
+			names := strings.Join(spec.names(), ", ")
+			return nil, fmt.Errorf("leasehold: cannot re-enter %s with a shorter maximum hold: request it in the outermost acquire", names)
 		}
 		return g.enter(ctx, spec), nil
 	}

@@ -35,7 +35,7 @@ export interface LockClient extends Locker, AsyncDisposable {
    * exclude each other, and may get the same permit and slot.
    *
    * A re-entry keeps the outer token and options. It throws if the lock was lost, if the outer request does not cover it, or if it has a
-   * longer `minHoldMs`.
+   * longer `minHoldMs` or a shorter `maxHoldMs`.
    */
   reentrant(): Locker;
   /** Reads a lock without acquiring it. */
@@ -73,7 +73,7 @@ export interface Lock extends AsyncDisposable {
   readonly slot: number | undefined;
   /** Aborts with a `LockLostError` when the lock is lost. Pass it to every operation that the lock protects. */
   readonly signal: AbortSignal;
-  /** Milliseconds until the lease expires unless it is renewed. */
+  /** Milliseconds until the lease expires unless it is renewed, or until `maxHoldMs` has passed. */
   readonly leftMs: number;
   /** Returns the {@link Grant.slot} of the named lock. */
   slotOf(name: string): number | undefined;

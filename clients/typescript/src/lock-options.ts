@@ -33,6 +33,11 @@ export interface LockOptions extends LockMode {
    * reservation.
    */
   readonly minHoldMs?: number | undefined;
+  /**
+   * Keeps work that hangs from holding the lock forever. This long after the grant, the lock is lost with the reason `max_hold`, and
+   * renewals stop. The work may still be running, so the lock is free only once it is released, or one TTL later. Default: 0, for none.
+   */
+  readonly maxHoldMs?: number | undefined;
   /** Text of up to 4 KiB that `get` and `leader` return with the holder, such as its address. */
   readonly value?: string | undefined;
   /** A release waits until the lock has been held for this long. Unlike `minHoldMs`, this does not outlast the process. */
@@ -52,7 +57,7 @@ export interface LockOptions extends LockMode {
 export type WaitingOptions = LockOptions & { readonly ifAvailable?: false | undefined };
 
 const DEFAULT_TTL_MS = 30_000;
-const MIN_HOLD_MISSPELLINGS = ["minHold", "min_hold", "min_hold_ms", "minHoldMS"];
+const HOLD_MISSPELLINGS = ["min", "max"].flatMap((bound) => ["Hold", "_hold", "_hold_ms", "HoldMS"].map((suffix) => bound + suffix));
 
 /** The fields that identify the requester. */
 interface Requester {
@@ -65,8 +70,8 @@ interface Requester {
 /** Translates the arguments of an acquire into the fields of the HTTP API. */
 export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): HoldSpec {
   const { metadata, value, actor, minHoldMs = 0, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false } = options;
-  const misspelling = MIN_HOLD_MISSPELLINGS.find((key) => (options as Record<string, unknown>)[key] !== undefined);
-  if (misspelling) throw new TypeError(`${misspelling} is not an option: use minHoldMs, in milliseconds`);
+  const misspelling = HOLD_MISSPELLINGS.find((key) => (options as Record<string, unknown>)[key] !== undefined);
+  if (misspelling) throw new TypeError(`${misspelling} is not an option: use ${misspelling.slice(0, 3)}HoldMs, in milliseconds`);
   // The node validates the other options. These two are checked here because the client computes deadlines from them.
   if (!(ttlMs > 0 && ttlMs < Number.POSITIVE_INFINITY)) throw new RangeError(`ttlMs: ${ttlMs} is not a positive number of milliseconds`);
   if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);
@@ -85,7 +90,13 @@ export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptio
     min_hold_ms: Math.ceil(minHoldMs) || undefined,
     value: value || undefined,
   };
-  return { fields, ttlMs: Math.round(ttlMs), shouldWait: !ifAvailable };
+  return { fields, ttlMs: Math.round(ttlMs), shouldWait: !ifAvailable, maxHoldMs: maxHoldOf(options) };
+}
+
+/** Returns infinity if there is no maximum. */
+export function maxHoldOf({ maxHoldMs = 0 }: LockOptions): number {
+  if (!(Number(maxHoldMs) >= 0)) throw new RangeError(`maxHoldMs: ${maxHoldMs} is not a number of milliseconds`);
+  return Number(maxHoldMs) || Number.POSITIVE_INFINITY;
 }
 
 /** Applies the mode in the options to the locks that have only a name. */

@@ -2,13 +2,14 @@ import type { Lock, Locker } from "./api.js";
 import { BaseLock } from "./base-lock.js";
 import { BaseLocker } from "./base-locker.js";
 import type { Grant } from "./common/grant.js";
-import { type LockOptions, type NamedMode, namesOf, toNamedModes, type WaitingOptions, type Wanted } from "./lock-options.js";
+import { type LockOptions, maxHoldOf, type NamedMode, namesOf, toNamedModes, type WaitingOptions, type Wanted } from "./lock-options.js";
 
 /** One acquire on the cluster, and the number of its unreleased entries. */
 interface CountedLock {
   readonly lock: BaseLock;
   readonly modes: readonly NamedMode[];
   readonly minHoldMs: number;
+  readonly maxHoldMs: number;
   count: number;
 }
 
@@ -28,10 +29,11 @@ export class ReentrantLocker extends BaseLocker {
     const modes = toNamedModes(locks, options);
     const names = namesOf(locks);
     const minHoldMs = options.minHoldMs ?? 0;
+    const maxHoldMs = maxHoldOf(options);
     const held = [...this.#held].find((each) => each.modes.some(({ name }) => names.includes(name)));
     if (held === undefined) {
       const lock = (await this.#client.acquire(locks, options)) as BaseLock | null;
-      return lock && this.#enter({ lock, modes, minHoldMs, count: 0 }, names);
+      return lock && this.#enter({ lock, modes, minHoldMs, maxHoldMs, count: 0 }, names);
     }
     options.signal?.throwIfAborted();
     if (!held.lock.isHeld) throw held.lock.createError();
@@ -42,6 +44,9 @@ export class ReentrantLocker extends BaseLocker {
     }
     if (minHoldMs > held.minHoldMs) {
       throw new TypeError(`cannot re-enter ${names.join(", ")} with a longer minimum hold: request it in the outermost acquire`);
+    }
+    if (maxHoldMs < held.maxHoldMs) {
+      throw new TypeError(`cannot re-enter ${names.join(", ")} with a shorter maximum hold: request it in the outermost acquire`);
     }
     return this.#enter(held, names);
   }

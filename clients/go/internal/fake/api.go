@@ -158,6 +158,7 @@ func (c *Cluster) hold(ctx context.Context, r request) object {
 			return c.describeBusy(blocked.Name)
 		}
 		c.holds[r.ID] = h
+		c.expireWhenDue(h)
 	}
 	h.renewedAt = time.Now()
 	c.longPoll(ctx, r, func() bool { return h.endReason != "" || h.isGranted() && r.Token == "" })
@@ -180,7 +181,7 @@ func (c *Cluster) release(id string) object {
 		h = &hold{}
 		c.holds[id] = h
 	}
-	c.end(h, "")
+	c.end(h, "released", "")
 	c.grantWaiters()
 	return object{"released": h.endReason == "released", "reason": h.endReason}
 }

@@ -1,5 +1,5 @@
-// Package fake implements the HTTP API of a Leasehold cluster in memory, for leasehold.Fake. Leases never expire, because the clients
-// run in the same process and release every hold that they stop renewing. Rule numbers refer to crates/state-machine/RULES.md.
+// Package fake implements the HTTP API of a Leasehold cluster in memory, for leasehold.Fake. Rule numbers refer to
+// crates/state-machine/RULES.md.
 package fake
 
 import (
@@ -76,7 +76,7 @@ func (c *Cluster) Occupy(name, owner string) (lostIDs []string, release func()) 
 	return lostIDs, func() {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		c.end(h, "")
+		c.end(h, "released", "")
 		c.grantWaiters()
 	}
 }
@@ -180,17 +180,33 @@ func (c *Cluster) evict(name string) (lostIDs []string) {
 	l.reservations = nil
 	for _, holder := range slices.Clone(l.holders) {
 		lostIDs = append(lostIDs, holder.hold.ID)
-		c.end(holder.hold, name)
+		c.end(holder.hold, "released", name)
 	}
 	return lostIDs
 }
 
-// end ends a hold's wait or grants. forcedName is the lock that is force-released, or empty. The caller must then call grantWaiters.
-func (c *Cluster) end(h *hold, forcedName string) {
+// expireWhenDue ends h's grants once they have not been renewed for their TTL.
+func (c *Cluster) expireWhenDue(h *hold) {
+	ttl := milliseconds(h.TTLMs)
+	switch expiresAt := h.renewedAt.Add(ttl); {
+	case h.endReason != "":
+	case !h.isGranted():
+		c.schedule(time.Now().Add(ttl), func() { c.expireWhenDue(h) })
+	case time.Now().Before(expiresAt):
+		c.schedule(expiresAt, func() { c.expireWhenDue(h) })
+	default:
+		c.end(h, "expired", "")
+		c.grantWaiters()
+	}
+}
+
+// end ends a hold's wait or grants, as "released" or "expired". forcedName is the lock that is force-released instead, or empty. The
+// caller must then call grantWaiters.
+func (c *Cluster) end(h *hold, reason, forcedName string) {
 	if h.endReason != "" {
 		return
 	}
-	c.queue, h.endReason = without(c.queue, h), "released"
+	c.queue, h.endReason = without(c.queue, h), reason
 	for _, claim := range h.Locks {
 		claim, l := claim, c.lock(claim.Name)
 		l.waiters, l.holders = without(l.waiters, claim), without(l.holders, claim)
@@ -200,12 +216,12 @@ func (c *Cluster) end(h *hold, forcedName string) {
 		case claim.Name == forcedName:
 			h.endReason = "forced"
 			c.emit("force_released", claim, "forced")
-			if endsAt := time.Now().Add(milliseconds(h.LockDelayMs)); h.LockDelayMs > 0 && endsAt.After(l.delayEndsAt) {
-				l.delayEndsAt = endsAt
-				c.schedule(endsAt, c.grantWaiters)
-			}
+			c.startLockDelay(l, h)
 		default:
-			c.emit("released", claim, "released")
+			c.emit(reason, claim, reason)
+			if reason == "expired" {
+				c.startLockDelay(l, h)
+			}
 			if time.Now().Before(h.minHoldEndsAt()) {
 				l.reservations = append(l.reservations, claim)
 				c.schedule(h.minHoldEndsAt(), func() {
@@ -214,6 +230,13 @@ func (c *Cluster) end(h *hold, forcedName string) {
 				})
 			}
 		}
+	}
+}
+
+func (c *Cluster) startLockDelay(l *lock, h *hold) {
+	if endsAt := time.Now().Add(milliseconds(h.LockDelayMs)); h.LockDelayMs > 0 && endsAt.After(l.delayEndsAt) {
+		l.delayEndsAt = endsAt
+		c.schedule(endsAt, c.grantWaiters)
 	}
 }
 

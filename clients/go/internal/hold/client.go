@@ -48,7 +48,7 @@ func (c *Client) Start(names []string, params *connection.Params, mayQueue bool,
 	var id [32]byte
 	hex.Encode(id[:], random[:])
 	route := c.transport.Route()
-	h := &Hold{Names: names, client: c, settled: make(chan struct{}), wakeAt: never, timeoutAt: never, createdAt: now}
+	h := &Hold{Names: names, client: c, settled: make(chan struct{}), wakeAt: never, timeoutAt: never, maxHoldEndsAt: never, createdAt: now}
 	h.doneCond.L = &h.mu
 	h.machine = newStateMachine(string(id[:]), params.Encode(), params.TTL, route.AddressCount, mayQueue, now, deadline)
 	h.machine.notBefore = route.NotBefore

@@ -50,8 +50,9 @@ func (h *Hold) TTL() time.Duration { return h.machine.ttl }
 // lock.
 func (h *Hold) StopMargin() time.Duration { return min(h.TTL()/stopMarginDivisor, stopMarginMax) }
 
-// Claim passes the locks of a settled hold to their owner. If there are none, or they are unusable, it returns the reason.
-func (h *Hold) Claim(owner Owner, needsMinHold bool) *Outcome {
+// Claim passes the locks of a settled hold to their owner. If there are none, or they are unusable, it returns the reason. The owner
+// loses them after maxHold, which is selection.Never for no maximum.
+func (h *Hold) Claim(owner Owner, needsMinHold bool, maxHold time.Duration) *Outcome {
 	h.mu.Lock()
 	defer h.unlock()
 	defer h.liftWriteDelay()
@@ -59,6 +60,10 @@ func (h *Hold) Claim(owner Owner, needsMinHold bool) *Outcome {
 	isLost := h.checkLoss(now)
 	if m.state == Held && !isLost && !h.isStopped && (m.hasMinHold || !needsMinHold) {
 		h.owner = owner
+		if maxHold != never {
+			h.maxHoldEndsAt = SaturatingAdd(h.settledAt, maxHold)
+			h.reschedule(now)
+		}
 		owner.OnGrant(Grant{m.tokens, m.slots}, now)
 		if h.client.log.Enabled(context.Background(), slog.LevelDebug) {
 			h.log(slog.LevelDebug, "acquired lock", "names", h.Names, "token", m.tokens[0], "node", h.responder.Host.Authority)
@@ -105,18 +110,21 @@ func (h *Hold) Cancel() connection.Failure {
 	return failure
 }
 
-// Release releases the locks and, unless they are lost, waits for the confirmation. It returns the loss, or an error if no node has
+// Release releases the locks and, unless their lease is lost, waits for the confirmation. It returns the loss, or an error if no node has
 // confirmed the release in time. Retries then continue in the background.
 func (h *Hold) Release() error {
 	h.mu.Lock()
 	defer h.unlock()
 	now := h.client.now()
 	h.release(now)
-	if h.loss != nil || h.waitUntilDoneLocked(context.Background(), now, now+selection.ReleaseWait) && (h.machine.isReleaseConfirmed || h.loss != nil) {
+	if h.loss != nil && !h.machine.isLapsing || h.waitUntilDoneLocked(context.Background(), now, now+selection.ReleaseWait) && (h.machine.isReleaseConfirmed || h.loss != nil) {
 		return h.loss
 	}
 	err := h.client.errors.Unconfirmed(h)
 	h.log(slog.LevelWarn, "release not confirmed", "error", err)
+	if h.loss != nil {
+		return h.loss
+	}
 	return err
 }
 
@@ -145,15 +153,16 @@ func (h *Hold) Abandon() {
 	h.step(h.client.now())
 }
 
-// LetExpire stops renewing the locks without releasing them. It returns false, and does nothing, if they are no longer held.
+// LetExpire stops renewing the locks. They can still be released until they expire. It returns false, and does nothing, if they are
+// no longer held.
 func (h *Hold) LetExpire() bool {
 	h.mu.Lock()
 	defer h.unlock()
 	now := h.client.now()
-	if h.checkLoss(now) || h.machine.state != Held {
+	if h.checkLoss(now) && !h.machine.isLapsing || h.machine.state != Held {
 		return false
 	}
-	h.machine.terminate(Released, "released", now, false)
+	h.machine.isLapsing = true
 	h.step(now)
 	return true
 }

@@ -39,7 +39,8 @@ type Hold struct {
 	doneWaiters int              // number of goroutines in WaitUntilDone
 	delayedCall *connection.Call // call whose socket's writes are delayed until liftWriteDelay
 
-	settledAt time.Duration
+	settledAt     time.Duration
+	maxHoldEndsAt time.Duration // never until Claim, and without a maximum hold
 
 	wasQueued     bool
 	isSettled     bool
@@ -128,7 +129,7 @@ func (c *call) OnFailure(err error) {
 
 func (h *Hold) step(now time.Duration) {
 	m := &h.machine
-	if !h.checkLoss(now) || m.state != Held {
+	if !h.checkLoss(now) && !m.isLapsing || m.state != Held {
 		h.reportOverdueCall(now)
 		h.followRoute()
 		for r := m.nextRequest(now); r != nil; r = m.nextRequest(now) {
@@ -240,10 +241,14 @@ func (h *Hold) checkPause(now time.Duration) {
 // checkLoss reports whether the locks are lost or within the stop margin of expiring. If so, it notifies the owner.
 func (h *Hold) checkLoss(now time.Duration) bool {
 	m := &h.machine
+	isPastMaxHold := m.state == Held && now >= h.maxHoldEndsAt && h.maxHoldEndsAt == h.stopAt()
+	m.isLapsing = m.isLapsing || isPastMaxHold
 	m.checkDeadlines(now)
 	if h.loss == nil && m.tokens != nil && (m.state == Lost || m.state == Held && now >= h.stopAt()) {
 		outcome := h.outcome()
-		if m.state != Lost {
+		if isPastMaxHold {
+			outcome.Reason = "max_hold"
+		} else if m.state != Lost {
 			outcome.Reason = "expired"
 		}
 		if h.loss = h.client.errors.Lost(h, outcome); h.owner != nil {
@@ -256,13 +261,15 @@ func (h *Hold) checkLoss(now time.Duration) bool {
 	return h.loss != nil
 }
 
-func (h *Hold) stopAt() time.Duration { return h.machine.localDeadline - h.StopMargin() }
+func (h *Hold) stopAt() time.Duration {
+	return min(h.machine.localDeadline-h.StopMargin(), h.maxHoldEndsAt)
+}
 
 // reschedule moves the hold's wake-up earlier if needed, but never later: most holds finish first, and a spurious wake-up is harmless.
 func (h *Hold) reschedule(now time.Duration) {
 	wakeAt := h.machine.wakeAt()
 	if h.machine.state == Held {
-		if h.loss == nil {
+		if h.loss == nil && !h.machine.isLapsing {
 			wakeAt = min(wakeAt, h.stopAt())
 		} else {
 			wakeAt = h.machine.localDeadline

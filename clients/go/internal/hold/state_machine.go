@@ -63,6 +63,9 @@ type stateMachine struct {
 	// The most informative failure since the last successful response.
 	worstFailure connection.Failure
 
+	// The work may still be running, but the locks are no longer renewed. They end at localDeadline without a release.
+	isLapsing bool
+
 	addressCount int  // total number of IP addresses across all nodes
 	mayStart     bool // if false, the first request is postponed until waitDeadline
 	mayLongPoll  bool // whether requests may long-poll; over plain HTTP, that occupies a connection
@@ -179,7 +182,7 @@ func (m *stateMachine) checkDeadlines(now time.Duration) {
 	switch m.state {
 	case Held:
 		if now >= m.localDeadline {
-			m.terminate(Lost, "expired", now, true)
+			m.terminate(Lost, "expired", now, !m.isLapsing)
 		}
 	case Waiting:
 		if now >= m.waitDeadline && m.isQueued() && m.failureCount == 0 && !m.isStateStale {

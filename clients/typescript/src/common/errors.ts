@@ -3,6 +3,7 @@ import type { LossReason } from "./grant.js";
 const LOSS_DESCRIPTIONS: Readonly<Record<LossReason, string>> = {
   released: "already released",
   expired: "the lease was not renewed in time",
+  max_hold: "its maximum hold has passed",
   forced: "force-released",
   cancelled: "the request was cancelled",
   lease_closed: "the session was closed",

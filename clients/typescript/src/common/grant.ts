@@ -1,5 +1,5 @@
-/** Why a lock was lost. */
-export type LossReason = "released" | "expired" | "forced" | "cancelled" | "lease_closed" | "unknown";
+/** Why a lock was lost. Later versions may add reasons. */
+export type LossReason = "released" | "expired" | "max_hold" | "forced" | "cancelled" | "lease_closed" | "unknown";
 
 export type Mode = "exclusive" | "shared" | "permits";
 

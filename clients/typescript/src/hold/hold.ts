@@ -22,6 +22,8 @@ export interface HoldSpec {
   readonly ttlMs: number;
   /** Whether to queue for the locks. False for a try-lock. */
   readonly shouldWait: boolean;
+  /** How long after the grant renewals stop. */
+  readonly maxHoldMs?: number;
 }
 
 /** The state of a hold. All states except `waiting` and `held` are terminal. */
@@ -80,6 +82,7 @@ export class Hold {
   #token: bigint | undefined;
   /** The time by which the hold has expired on the cluster, even if the last request was granted. */
   #clusterExpiryAt: number;
+  #maxHoldEndsAt = NEVER;
   #isReleasing = false;
   /** Whether a release has been sent. At least one is sent even after the TTL, because log time stops while the cluster is unavailable. */
   #hasAttemptedRelease = false;
@@ -99,6 +102,8 @@ export class Hold {
   #pauseCount = 0;
   /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
   #isStateStale = false;
+  /** Whether the maximum hold has passed, and the work may still be running. No request is sent until {@link release}. */
+  isLapsing = false;
   addressCount = 1;
   /** Until the hold is queued, its requests are postponed to this time. */
   notBefore = LONG_AGO;
@@ -171,11 +176,13 @@ export class Hold {
   /** Applies the state transitions that are due at `now`. */
   checkDeadlines(now: number): void {
     if (this.#state.kind === "held") {
-      if (now >= this.#state.deadline) this.#end({ kind: "lost", reason: "expired", note: "" }, now);
+      if (now < this.#state.deadline) return;
+      this.isLapsing = this.#state.deadline === this.#maxHoldEndsAt;
+      this.#end({ kind: "lost", reason: this.isLapsing ? "max_hold" : "expired", note: "" }, now);
     } else if (this.#state.kind === "waiting") {
       if (now >= this.#waitDeadline && this.isQueued && !this.isFailing && !this.#isStateStale) this.#end(RELEASED, now);
       else if (now >= this.#unreachableAt) this.#end(UNREACHABLE, now);
-    } else if (now >= this.#clusterExpiryAt && this.#hasAttemptedRelease && !this.#current) {
+    } else if (now >= this.#clusterExpiryAt && (this.#hasAttemptedRelease || this.isLapsing) && !this.#current) {
       this.#finish();
     }
   }
@@ -183,6 +190,7 @@ export class Hold {
   /** Releases the locks, or cancels the wait for them. */
   release(now: number): void {
     this.checkDeadlines(now);
+    this.isLapsing = false;
     if (this.#state.kind === "held" || this.#state.kind === "waiting") this.#end(RELEASED, now);
   }
 
@@ -273,7 +281,7 @@ export class Hold {
   /** The time at which the next request is due. */
   get #dueAt(): number {
     if (this.#lastCompleted === undefined) {
-      if (!this.mayStart) return NEVER;
+      if (!this.mayStart || this.isLapsing) return NEVER;
       if (this.#kind !== "new") return this.#sendAt;
       return Math.max(this.#sendAt, this.#holdRequestCount === 0 ? Math.min(this.notBefore, this.#waitDeadline) : this.notBefore);
     }
@@ -365,7 +373,8 @@ export class Hold {
       return undefined;
     }
     this.#token = grants[0].token;
-    this.#state = { kind: "held", grants, deadline: Math.max(deadline, previous?.deadline ?? deadline) };
+    if (previous === undefined) this.#maxHoldEndsAt = now + (this.#spec.maxHoldMs ?? NEVER);
+    this.#state = { kind: "held", grants, deadline: Math.min(Math.max(deadline, previous?.deadline ?? deadline), this.#maxHoldEndsAt) };
     this.#recordSuccess(request);
     return undefined;
   }

@@ -15,6 +15,7 @@ import {
 } from "../selection/constants.js";
 import type { Response } from "../selection/verdict.js";
 import type { Attempt, Hold, State } from "./hold.js";
+import { errorForState } from "./state-error.js";
 
 /** Maximum interval between clock checks. Timers stop during a suspend, so a long timer would detect an expiry late. */
 const CLOCK_CHECK_MS = 1_000;
@@ -182,6 +183,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
       });
     }
     const confirmation = this.#confirmation;
+    if (this.#hold.isLapsing) this.#postponeRetryRounds(now);
     this.#hold.release(now);
     this.#step(now);
     return confirmation;
@@ -310,6 +312,10 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     this.#releaseLongPoll();
     if (state.kind !== "held" && this.#retryRoundsStartAt === NEVER) this.#postponeRetryRounds(now);
     if (state.kind === "lost") this.onLoss?.();
+    // Work that hangs never sees the loss.
+    if (state.kind === "lost" && state.reason === "max_hold") {
+      console.warn(`leasehold: ${errorForState(state, this.names, undefined).message}`);
+    }
     this.#resolveSettled?.(state);
     this.#resolveSettled = undefined;
   }

@@ -1,14 +1,18 @@
 import { ClusterError } from "../common/errors.js";
 import type { Fields } from "../common/fields.js";
 import type { Mode } from "../common/grant.js";
-import { monotonic, setBackgroundTimeout } from "../common/runtime.js";
+import { clearTimeout, monotonic, setBackgroundTimeout, type Timer } from "../common/runtime.js";
 import { type HoldRequest, validateHold } from "./hold-request.js";
+
+/** The longest delay that a timer supports. */
+const TIMER_MAX_MS = 2 ** 31 - 1;
 
 interface TableHold {
   readonly request: HoldRequest;
   /** The current response to the request. */
   response: Fields;
   grantedAt: number;
+  expiryTimer?: Timer;
 }
 
 /** One hold's use of one lock. It outlives the hold as a reservation or a lock delay. */
@@ -20,7 +24,7 @@ interface Claim {
   endsAt: number;
 }
 
-/** The locking rules of a cluster, in memory. Leases never expire, because their only client runs in the same process. */
+/** The locking rules of a cluster, in memory. */
 export class LockTable {
   /** All events. The revision of an event is its position, from 1. */
   readonly events: (Fields & { readonly name: string })[] = [];
@@ -57,6 +61,19 @@ export class LockTable {
     else this.#grant(hold, claims);
     this.#notify();
     return hold;
+  }
+
+  /** Starts the TTL of a hold's grants again. Without this call, they never expire. */
+  renew(id: string): void {
+    const hold = this.#holds.get(id);
+    if (hold === undefined) return;
+    const expire = () => {
+      if (hold.response.state !== "held") return;
+      this.#end(hold, { reason: "expired" });
+      this.#grantWaiters();
+    };
+    clearTimeout(hold.expiryTimer);
+    hold.expiryTimer = setBackgroundTimeout(expire, Math.min(hold.request.ttl_ms, TIMER_MAX_MS));
   }
 
   release(id: string): void {
@@ -155,14 +172,18 @@ export class LockTable {
 
   #end(hold: TableHold, cause: Fields): void {
     this.#holds.delete(hold.request.id);
+    clearTimeout(hold.expiryTimer);
     hold.response = { state: "lost", ...cause };
     for (const claim of this.#claims.filter((each) => each.hold === hold)) {
       if (claim.state === "waiting") {
         this.#emit("wait_ended", claim, { reason: "cancelled" });
         this.#remove(claim);
       } else if (claim.state === "held") {
-        this.#emit("released", claim, { reason: "released" });
-        this.#keepUntil(claim, "reserved", hold.grantedAt + (hold.request.min_hold_ms ?? 0));
+        const reason = cause.reason === "expired" ? "expired" : "released";
+        const reservedUntil = hold.grantedAt + (hold.request.min_hold_ms ?? 0);
+        const delayedUntil = reason === "expired" ? monotonic() + (hold.request.lock_delay_ms ?? 0) : 0;
+        this.#emit(reason, claim, { reason });
+        this.#keepUntil(claim, delayedUntil > reservedUntil ? "delayed" : "reserved", Math.max(reservedUntil, delayedUntil));
       }
     }
   }

@@ -76,6 +76,7 @@ function apply(table: LockTable, call: Call, request: Body): () => [body: Fields
   switch (call) {
     case "hold": {
       const hold = table.hold(request);
+      table.renew(request.id);
       return () => [hold.response, hold.response.state !== (request.token === undefined ? "waiting" : "held")];
     }
     case "release":

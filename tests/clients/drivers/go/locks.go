@@ -37,7 +37,9 @@ func parseRequest(c *client, words []string) (name string, options []leasehold.O
 	} else if words[2] != "forever" {
 		options = append(options, leasehold.MaxWait(milliseconds(words[2])))
 	}
-	durations := map[string]func(time.Duration) leasehold.Option{"min_hold": leasehold.MinHold, "at_least": leasehold.AtLeast, "lock_delay": leasehold.LockDelay}
+	durations := map[string]func(time.Duration) leasehold.Option{
+		"min_hold": leasehold.MinHold, "max_hold": leasehold.MaxHold, "at_least": leasehold.AtLeast, "lock_delay": leasehold.LockDelay,
+	}
 	texts := map[string]func(string) leasehold.Option{"value": leasehold.Value, "metadata": leasehold.Metadata, "task": c.task}
 	for _, word := range words[3:] {
 		if key, value, _ := strings.Cut(word, "="); durations[key] != nil {

@@ -12,7 +12,7 @@ const LONGEST_MS = 2 ** 31 - 1;
 /** @type {Record<string, string>} */
 const ERRORS = { TimeoutError: "busy", AbortError: "cancelled", DeadlockError: "deadlock", LockLostError: "lost" };
 /** @type {Record<string, string>} */
-const DURATIONS = { min_hold: "minHoldMs", at_least: "atLeastMs", lock_delay: "lockDelayMs" };
+const DURATIONS = { min_hold: "minHoldMs", max_hold: "maxHoldMs", at_least: "atLeastMs", lock_delay: "lockDelayMs" };
 const THROWN = new Error("the work failed");
 
 /** @type {(handle: string, event: string, text?: unknown) => void} */
