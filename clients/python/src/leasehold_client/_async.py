@@ -12,10 +12,10 @@ from ._arguments import Name, Named
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
 from ._common.async_wait import wait_until_set
-from ._common.latch import Latch
 from ._current import DecoratedCall
 from ._hold.engine import RELEASE_S_MAX, release_timeouts
 from ._hold.hold import Hold
+from ._hold.loss_signal import LossSignal
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
 from ._reader import Reader
@@ -39,12 +39,13 @@ class AsyncLocks(BaseLocks):
         min_hold: float = 0.0,
         value: str = "",
         reentrant: bool = False,
+        max_hold: Optional[float] = None,
     ) -> "AsyncLock":
         """Describes a lock, or several to acquire atomically. Use it in `async with`, as a decorator, or via `acquire` and `release`.
 
         Call it for each use. `Locks.lock` describes the options.
         """
-        return AsyncLock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant)
+        return AsyncLock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant, max_hold)
 
     async def get(self, name: Name) -> LockInfo:
         """Reads the state of a lock without acquiring it."""
@@ -78,7 +79,7 @@ class AsyncLocks(BaseLocks):
 class Loss(asyncio.Event):
     """The `lost` event. Unlike a plain `asyncio.Event`, it can be awaited from any event loop."""
 
-    def __init__(self, latch: Latch) -> None:
+    def __init__(self, latch: LossSignal) -> None:
         # `super().__init__` is not called, because on Python 3.9 it requires an event loop in this thread.
         self.latch = latch
 
@@ -86,6 +87,7 @@ class Loss(asyncio.Event):
         return f"<Loss [{'set' if self.is_set() else 'unset'}]>"
 
     def is_set(self) -> bool:
+        self.latch.record_use()
         return self.latch.is_set
 
     def set(self) -> None:

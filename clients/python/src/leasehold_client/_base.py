@@ -11,9 +11,9 @@ from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, 
 from ._actor import Actor, current_actor, current_task_actor, current_thread_actor
 from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
 from ._client import BaseLocks
-from ._common.latch import Latch
 from ._common.log import log
 from ._hold.hold import Hold
+from ._hold.loss_signal import LossSignal
 from ._hold.messages import UPGRADE_HINT
 from ._hold.reporter import Reporter
 from ._hold.state_machine import HELD, LOST, WAITING
@@ -35,7 +35,7 @@ class BaseLock:
     _reentry: Optional[Reentry] = None
     _is_with_block = False
     """Whether the lock was acquired by a `with` statement."""
-    _next_loss: Optional[Latch] = None
+    _next_loss: Optional[LossSignal] = None
     """The latch of a `lost` event that was read before the lock was granted. It follows later acquires until it is set."""
 
     def __init__(
@@ -50,6 +50,7 @@ class BaseLock:
         min_hold: float = 0.0,
         value: str = "",
         reentrant: bool = False,
+        max_hold: Optional[float] = None,
     ) -> None:
         if not names:
             raise ValueError("missing lock name, as in locks.lock('orders')")
@@ -60,6 +61,10 @@ class BaseLock:
             check_seconds(min_hold=min_hold)
             if not 0 < min_hold < math.inf:
                 raise ValueError(f"min_hold={min_hold}: expected a finite number of seconds, 0 or more")
+        if max_hold is not None:
+            check_seconds(max_hold=max_hold)
+            if not max_hold >= 0:
+                raise ValueError(f"max_hold={max_hold}: expected a number of seconds, or None for no maximum")
         if not isinstance(value, str):
             raise TypeError(f"value={value!r}: expected a string")
         if timeout is not None and not timeout >= 0:
@@ -68,6 +73,7 @@ class BaseLock:
         self._timeout, self._ttl = timeout, check_ttl(connected.ttl if ttl is None else ttl)
         self._metadata, self._lock_delay, self._at_least = metadata, lock_delay, at_least
         self._min_hold, self._value, self._is_reentrant = min_hold, value, reentrant
+        self._max_hold = max_hold if max_hold and max_hold <= TIMEOUT_S_MAX else math.inf
         self._holds: List[Hold] = []
         self._handle = object()
         """Identifies this object in a `Reentry`, where a reference to it would prevent `__del__`."""
@@ -91,7 +97,7 @@ class BaseLock:
     @property
     def tokens(self) -> Mapping[str, int]:
         """The fencing tokens of all the locks, by name."""
-        tokens = self._hold.tokens if self._hold else {}
+        tokens = hold.tokens if (hold := self._use_hold()) else {}
         if not tokens:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
         # A re-entry may name only some of the locks of its hold.
@@ -115,15 +121,16 @@ class BaseLock:
 
     @property
     def left(self) -> float:
-        """Seconds until the lease expires unless it is renewed. 0 once the lock is lost or released."""
-        return self._hold.remaining_ms() / 1000 if self._hold else 0.0
+        """Seconds until the lease expires unless it is renewed, or until `max_hold` has passed. 0 once the lock is lost or released."""
+        return hold.remaining_ms() / 1000 if (hold := self._use_hold()) else 0.0
 
     def check(self) -> None:
         """Raises LockLost if the lock is no longer held. It only reads the clock, so it is cheap to call before every write."""
-        if self._hold is None:
+        hold = self._use_hold()
+        if hold is None:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
-        if self._hold.state() != HELD:
-            raise self._hold.error()
+        if hold.state() != HELD:
+            raise hold.error()
 
     def release_in_background(self) -> None:
         """Releases the lock without waiting for a node, or for `at_least`. Raises LockLost if the lock is already known to be lost.
@@ -138,15 +145,20 @@ class BaseLock:
         if loss:
             raise loss
 
-    def _loss_latch(self) -> Latch:
+    def _use_hold(self) -> Optional[Hold]:
+        if hold := self._hold:
+            hold.lost.record_use()
+        return hold
+
+    def _loss_latch(self) -> LossSignal:
         hold = self._hold
         if hold and hold.is_inherited:
             hold.lost.is_set = True  # `set` is bypassed, because its waiters are threads of the parent.
         if hold and (hold.was_granted or hold.is_inherited):
             return hold.lost  # Also after a release: a program may set it to end the threads that wait for it.
-        latch: Latch = vars(self).setdefault("_next_loss", Latch())
+        latch: LossSignal = vars(self).setdefault("_next_loss", LossSignal())
         if self._hold:  # Read again, because a concurrent `_attach` may have missed the latch.
-            self._hold.lost.add_callback(latch.set)
+            self._hold.lost.forward_to(latch)
         return latch
 
     def _reenter(self, is_with_block: bool) -> bool:
@@ -168,6 +180,8 @@ class BaseLock:
         if self._min_hold and self._min_hold > (reentry.min_hold or 0) and reentry.hold.state() != LOST:
             names = ", ".join(map(lock_name, self._names))
             raise ValueError(f"cannot re-enter {names} with a longer minimum hold: request it in the outermost acquire")
+        if self._max_hold * 1000 < reentry.hold.max_hold and reentry.hold.state() != LOST:
+            raise ValueError(f"cannot re-enter {self} with a shorter maximum hold: request it in the outermost acquire")
         self._attach(reentry.hold, is_with_block, reentry)
         return reentry.enter(self._handle)
 
@@ -230,7 +244,7 @@ class BaseLock:
 
     def _arguments(self) -> Tuple[Any, ...]:
         options = self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least, self._min_hold, self._value
-        return self._client, self._names, *options, self._is_reentrant
+        return self._client, self._names, *options, self._is_reentrant, self._max_hold
 
     def __str__(self) -> str:
         return ", ".join(lock_name(name) for name in self._names)
@@ -251,7 +265,7 @@ class BaseLock:
             body["client"], body["actor"] = current_engine.client_id, actor.name()
         timeout = None if self._timeout is None or self._timeout > TIMEOUT_S_MAX else self._timeout * 1000
         names = list(map(lock_name, self._names))
-        hold = Hold(current_engine, cluster, body, names, self._ttl * 1000, timeout)
+        hold = Hold(current_engine, cluster, body, names, self._ttl * 1000, timeout, self._max_hold * 1000)
         hold.acquirer = (current_task_actor() or actor or current_actor()).number
         if self._client._on_lock is not None:
             hold.reporter = Reporter(current_engine, self._client._on_lock, names, hold.created_at)
@@ -279,7 +293,7 @@ class BaseLock:
             if latch.is_set:
                 vars(self).pop("_next_loss", None)
             else:
-                hold.lost.add_callback(latch.set)
+                hold.lost.forward_to(latch)
 
 
 def reject_generator(function: Callable[..., object]) -> None:

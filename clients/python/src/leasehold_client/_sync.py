@@ -13,9 +13,10 @@ from ._arguments import Name, Named
 from ._async import AsyncLock
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
 from ._client import BaseLocks
-from ._common.latch import Latch
+from ._common.threads import current_worker
 from ._current import DecoratedCall
 from ._hold.engine import RELEASE_S_MAX, release_timeouts
+from ._hold.loss_signal import LossSignal
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
 from ._reader import Reader
@@ -39,6 +40,7 @@ class Locks(BaseLocks):
         min_hold: float = 0.0,
         value: str = "",
         reentrant: bool = False,
+        max_hold: Optional[float] = None,
     ) -> "Lock":
         """Describes a lock, or several to acquire atomically. Use it in `with`, as a decorator, or via `acquire` and `release`.
 
@@ -51,13 +53,15 @@ class Locks(BaseLocks):
         - `min_hold` makes the cluster keep the lock unavailable to everyone for that long after the grant, even after a release or a crash.
           The release returns immediately. The limit is the cluster's `ttl-max`, 24 h by default. A force-release ends the reservation
           early. Watches do not report the end of a reservation.
+        - `max_hold` keeps work that hangs from holding the lock forever. That long after the grant, the lock is lost with the reason
+          `max_hold`, and renewals stop. It is free once you release it, or one TTL later. None or 0 means no maximum.
         - `at_least` makes the release wait until the lock has been held for that long, except on KeyboardInterrupt, SystemExit or
           cancellation. Prefer `min_hold`.
         - `reentrant` re-enters a reentrant lock of the same client and name that this thread or task holds in the same mode. An exclusive
-          lock also covers a shared one. The options of the outermost lock apply, and a longer `min_hold` raises ValueError. A child task
-          waits like any other task. Up to Python 3.11, `asyncio.wait_for(inner(), ...)` creates a child task.
+          lock also covers a shared one. The options of the outermost lock apply, and a longer `min_hold` or a shorter `max_hold` raises
+          ValueError. A child task waits like any other task. Up to Python 3.11, `asyncio.wait_for(inner(), ...)` creates a child task.
         """
-        return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant)
+        return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant, max_hold)
 
     def get(self, name: Name) -> LockInfo:
         """Reads the state of a lock without acquiring it."""
@@ -91,17 +95,20 @@ class Locks(BaseLocks):
 class Loss(threading.Event):
     """The `lost` event. Unlike a plain `threading.Event`, it uses no mutex; `Latch` explains why."""
 
-    def __init__(self, latch: Latch) -> None:
+    def __init__(self, latch: LossSignal) -> None:
         super().__init__()
         self.latch = latch
 
     def is_set(self) -> bool:
+        self.latch.record_use()
         return self.latch.is_set
 
     def set(self) -> None:
         self.latch.set()
 
     def wait(self, timeout: Optional[float] = None) -> bool:
+        if timeout is not None:  # Without one, the thread does no work until the loss.
+            self.latch.record_use()
         return self.latch.wait(timeout)
 
 
@@ -185,6 +192,7 @@ class Lock(BaseLock):
         if self._is_reentrant and self._reenter(is_with_block=actor is not None):
             return None
         hold = self._new_hold(actor)
+        hold.blocked_worker = current_worker()
         try:
             self._attach(hold, is_with_block=actor is not None)
             hold.start()

@@ -32,7 +32,7 @@ class LockLost(LeaseholdError):
     def __init__(self, message: str, reason: str, note: Optional[str] = None) -> None:
         super().__init__(message, reason)
         self.reason = reason
-        """`expired`, `forced`, `cancelled`, `lease_closed`, `released`, `forked` or `unknown`."""
+        """`expired`, `max_hold`, `forced`, `cancelled`, `lease_closed`, `released`, `forked` or `unknown`."""
         self.note = note
         """The reason that an operator gave for a force-release."""
 

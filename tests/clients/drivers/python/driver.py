@@ -96,6 +96,10 @@ class Driver(ABC):
         """Runs a command whose threads continue after the event loop has stopped."""
         raise NotImplementedError(command)
 
+    def share(self, handle: str, lock: Any, use: str) -> None:
+        """Acquires on the main thread, and starts a daemon thread that uses the lock once."""
+        raise NotImplementedError("share")
+
     async def main(self) -> None:
         lines = asyncio.StreamReader(limit=1 << 20)
         await asyncio.get_running_loop().connect_read_pipe(lambda: asyncio.StreamReaderProtocol(lines), sys.stdin)
@@ -153,6 +157,8 @@ class Driver(ABC):
             handle.cancel = self._start(handle, self._acquire(handle, command, self._describe_request(handle, *words))).cancel
         elif command in ("lead", "exit-hook"):
             self.execute_at_exit(command, handle.name, self._client(), unquote(words[0]))
+        elif command == "share":
+            self.share(handle.name, self._client().lock(unquote(words[0])), words[1])
         elif command == "finish":
             handle.finish.set_result(words[0])
         elif command == "cancel":
@@ -183,7 +189,7 @@ class Driver(ABC):
     def _describe_request(self, handle: Handle, locks: str, ttl_ms: str, wait: str, *words: str) -> tuple[str, bool]:
         """Creates the handle's lock. Returns its worker, and whether it waits without a limit."""
         options: dict[str, Any] = {name: unquote(value) for name, _, value in (word.partition("=") for word in words)}
-        options.update({name: int(options[name]) / 1000 for name in ("min_hold", "at_least", "lock_delay") if name in options})
+        options.update({name: int(options[name]) / 1000 for name in ("min_hold", "max_hold", "at_least", "lock_delay") if name in options})
         task, actor = options.pop("task", ""), options.pop("actor", "")
         timeout = None if wait == "forever" else sys.float_info.max if wait == "longest" else int(wait) / 1000
         names = map(parse_lock, locks.split(","))

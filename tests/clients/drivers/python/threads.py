@@ -63,6 +63,26 @@ class ThreadDriver(Driver):
         if command == "exit-hook":
             LATE_HOOKS.append(hook)
 
+    def share(self, handle: str, lock: Lock, use: str) -> None:
+        lock.acquire()
+        token = lock.token
+        uses: dict[str, Callable[[], object]] = {
+            "check": lock.check,
+            "token": lambda: lock.token,
+            "poll": lock.lost.is_set,
+            "timed-wait": lambda: lock.lost.wait(0.001),
+            "none": lambda: None,
+        }
+
+        def work() -> None:
+            uses[use]()
+            report(handle, "held", token)
+            lock.lost.wait()
+            report(handle, "lost")
+            threading.Event().wait()
+
+        threading.Thread(target=work, daemon=True).start()
+
     def enter(self, lock: Lock) -> Lock:
         return lock.__enter__()
 

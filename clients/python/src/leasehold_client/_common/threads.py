@@ -6,12 +6,14 @@ gevent replaces threads with cooperative greenlets, so a CPU-bound greenlet bloc
 from __future__ import annotations
 
 import importlib
+import os
 import queue
 import sys
 import threading
-from typing import Any, Callable, Optional, Protocol
+from typing import Any, Callable, Optional, Protocol, Set, Tuple
 
-THREAD_NAME = "leasehold"
+_own_threads: Set[Tuple[int, int]] = set()
+"""The process id and thread id of each thread of this package. A forked child may reuse thread ids."""
 
 
 class WakeQueue(Protocol):
@@ -30,15 +32,39 @@ def unpatched(module: str, name: str) -> Any:
 
 def start_thread(run: Callable[[], None]) -> None:
     """Starts a native daemon thread."""
+
+    def run_as_own() -> None:
+        key = os.getpid(), unpatched("_thread", "get_ident")()
+        _own_threads.add(key)
+        try:
+            run()
+        finally:
+            _own_threads.discard(key)
+
     if _gevent_monkey():
-        unpatched("_thread", "start_new_thread")(run, ())
+        unpatched("_thread", "start_new_thread")(run_as_own, ())
     else:
-        threading.Thread(target=run, name=THREAD_NAME, daemon=True).start()
+        threading.Thread(target=run_as_own, name="leasehold", daemon=True).start()
+
+
+def current_worker() -> object:
+    """Returns the calling thread, or the calling greenlet under gevent."""
+    return sys.modules["greenlet"].getcurrent() if _gevent_monkey() else threading.current_thread()
+
+
+def is_exiting_worker(worker: object) -> bool:
+    """Must be called from an exit handler. The thread and its greenlet both count, because a program may start to use gevent late."""
+    return worker is current_worker() or worker is threading.main_thread()
+
+
+def is_alive(worker: Any) -> bool:
+    return worker in threading.enumerate() if isinstance(worker, threading.Thread) else not worker.dead
 
 
 def has_other_application_threads() -> bool:
     """Returns whether application code may be running outside the calling thread. Greenlets cannot be listed, so they always may."""
-    own = {thread.ident for thread in threading.enumerate() if thread.name == THREAD_NAME}
+    own = {thread for process, thread in _own_threads.copy() if process == os.getpid()}
+    # `threading` does not list the threads that `_thread` or an extension has started.
     return bool(_gevent_monkey() or sys._current_frames().keys() - own - {threading.get_ident()})
 
 

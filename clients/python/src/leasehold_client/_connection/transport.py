@@ -26,6 +26,8 @@ READS_MAX = 16
 class Transport:
     """Keeps an endpoint in the pool for each IP address. Except for the constructor, all methods must run on the engine thread."""
 
+    is_in_memory = False
+
     def __init__(self, nodes: Sequence[Node], token: AccessToken, on_socket: Callable[[socket.socket], None]) -> None:
         self.pool: Pool[Endpoint] = Pool()
         self.reads, self.watch_polls = FifoSemaphore(READS_MAX), FifoSemaphore(LONG_POLLS_MAX)

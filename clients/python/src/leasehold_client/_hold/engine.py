@@ -14,11 +14,11 @@ import socket
 import threading
 import time
 import weakref
-from typing import Callable, Dict, Hashable, Iterator, List, Protocol, Set
+from contextlib import suppress
+from typing import Callable, Dict, Hashable, Iterable, Iterator, List, Protocol, Set
 
 from .._common.clock import system_clock
 from .._common.latch import Latch
-from .._common.log import log
 from .._common.mailbox import Mailbox
 from .._common.threads import has_other_application_threads, start_thread, unpatched
 from .._common.timers import Timers
@@ -32,10 +32,8 @@ RELEASE_S_MAX = RELEASE_WAIT_MS / 1000
 # How long an exit waits for the work under a lock to stop, and how often it checks.
 EXIT_GRACE_S, EXIT_POLL_S = 3.0, 0.02
 ID_BATCH_SIZE = 32
-ABANDONED_WARNING = (
-    "exiting without releasing {}, which stays held until its lease expires: another thread may still be using it. "
-    "Release it before the program exits, or when `lock.lost` is set"
-)
+IN_USE_CAUSE = "another thread may still be using it. Release it before the program exits, or when `lock.lost` is set"
+UNCONFIRMED_CAUSE = "no node has confirmed its release"
 
 
 class ActiveHold(Protocol):
@@ -43,6 +41,14 @@ class ActiveHold(Protocol):
 
     done: Latch
     is_in_use: bool
+
+    @property
+    def lost(self) -> Latch: ...
+
+    @property
+    def may_outlive_process(self) -> bool: ...
+
+    def belongs_to_exiting_thread(self) -> bool: ...
 
     def stop(self) -> None: ...
 
@@ -124,18 +130,18 @@ class Engine:
 
     def shutdown(self) -> None:
         """Ends all waits, releases the locks whose work has stopped, and stops the engine. Called at exit."""
-        abandoned = self._stop_work()
-        if abandoned:
-            self.call(lambda: self.callbacks.submit(log.warning, ABANDONED_WARNING.format(", ".join(map(str, abandoned)))))
-        holds = [hold for hold in list(self.holds) if hold not in abandoned]
-        for hold in holds:
-            hold.release()
+        holds = self._stop_all()
+        in_use = self._release_unused(holds)
+        holds = [hold for hold in holds if hold not in in_use]
         deadline = time.monotonic() + RELEASE_S_MAX
         for hold in holds:
             hold.done.wait(deadline - time.monotonic())
         reported = Latch()
         self.call(lambda: self.callbacks.flush(reported))
         reported.wait(deadline - time.monotonic())
+        # The engine thread writes, so that a blocked stderr cannot hang the exit. Python may no longer start another thread.
+        self.call(lambda: _report_expiry(in_use, IN_USE_CAUSE))
+        self.call(lambda: _report_expiry(holds, UNCONFIRMED_CAUSE))
         self.call(self._stop)
         for exited in self._thread_exits:
             exited.wait(RELEASE_S_MAX)
@@ -150,11 +156,8 @@ class Engine:
             except OSError:
                 pass
 
-    def _stop_work(self) -> Set[ActiveHold]:
-        """Reports a loss to every holder. Returns the holds whose work may still be running after the grace period.
-
-        Daemon threads run until the last exit handler returns, and any of them may be using a lock, whichever thread acquired it.
-        """
+    def _stop_all(self) -> List[ActiveHold]:
+        """Ends all waits, and makes every later check fail. Returns all holds."""
         stopped = Latch()
 
         def stop_all() -> None:
@@ -165,12 +168,22 @@ class Engine:
 
         self.call(stop_all)
         stopped.wait(RELEASE_S_MAX)
+        return list(self.holds)
+
+    def _release_unused(self, holds: List[ActiveHold]) -> List[ActiveHold]:
+        """Releases each hold once no other thread may be using it. Returns those that are still in use after the grace period."""
         deadline = time.monotonic() + EXIT_GRACE_S
-        while has_other_application_threads() and (in_use := {hold for hold in list(self.holds) if hold.is_in_use}):
-            if time.monotonic() >= deadline:
-                return in_use
+        while True:
+            is_alone = not has_other_application_threads()
+            for hold in holds:
+                if not hold.is_in_use or is_alone or hold.belongs_to_exiting_thread():
+                    hold.release()
+                else:
+                    hold.lost.set()
+            holds = [hold for hold in holds if hold.is_in_use and not hold.done.is_set]
+            if not holds or time.monotonic() >= deadline:
+                return holds
             time.sleep(EXIT_POLL_S)
-        return set()
 
     def _run(self) -> None:
         exited = Latch()
@@ -234,6 +247,14 @@ def exit_error() -> BaseException:
         "cannot acquire a lock: the program is exiting and has already released its locks. "
         "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
     )
+
+
+def _report_expiry(holds: Iterable[ActiveHold], cause: str) -> None:
+    """Bypasses `logging` and `sys.stderr`, which an earlier exit handler may have closed."""
+    if names := ", ".join(str(hold) for hold in holds if hold.may_outlive_process):
+        message = f"leasehold: exiting without releasing {names}, which stays held until its lease expires: {cause}\n"
+        with suppress(OSError):
+            os.write(2, message.encode(errors="replace"))
 
 
 def _abandon_inherited_engines() -> None:

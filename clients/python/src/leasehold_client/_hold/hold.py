@@ -8,6 +8,7 @@ from typing import Dict, Hashable, Mapping, Optional, Sequence
 
 from .._common.latch import Latch
 from .._common.log import log
+from .._common.threads import is_alive, is_exiting_worker
 from .._common.timers import Bucket
 from .._connection.call import Call, Destination
 from .._connection.failure import describe_error
@@ -15,10 +16,11 @@ from .._selection.constants import PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABL
 from ..errors import LeaseholdError
 from .cluster import Cluster
 from .engine import Engine, exit_error
+from .loss_signal import LossSignal
 from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, lock_lost
 from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
 from .reporter import Reporter
-from .state_machine import FAILED, HELD, LOST, RELEASED, WAITING, StateMachine
+from .state_machine import FAILED, HELD, LOST, MAX_HOLD, RELEASED, WAITING, StateMachine
 
 # A queued hold is lost for these reasons if the client was inactive for too long, as in a suspend. The wait then restarts.
 RESTART_REASONS = ("expired", "unknown")
@@ -34,13 +36,22 @@ class Hold:
     reporter: Optional[Reporter] = None
     acquirer = 0
     """The `Actor.number` of the thread or task that started the acquire."""
+    blocked_worker: object = None
+    """The thread or greenlet that acquired the locks with the blocking API."""
     _missed_limit_count = 0
     """How often the wait for a background release should have ended during a pause."""
     is_stopped = False
     """Whether the program is exiting, so that the wait or the work must end."""
 
     def __init__(
-        self, engine: Engine, cluster: Cluster, fields: Dict[str, object], names: Sequence[str], ttl: float, timeout: Optional[float]
+        self,
+        engine: Engine,
+        cluster: Cluster,
+        fields: Dict[str, object],
+        names: Sequence[str],
+        ttl: float,
+        timeout: Optional[float],
+        max_hold: float,
     ) -> None:
         """Times are in milliseconds. A `timeout` of 0 is a try-lock."""
         self.settled = Latch()
@@ -53,7 +64,7 @@ class Hold:
         """When the client received the grant."""
         self.done = Latch()
         """Set once the hold has ended and its release, if any, has finished."""
-        self.lost = Latch()
+        self.lost = LossSignal()
         """Set if the locks are lost after being granted."""
         self.is_in_use, self._is_expired = True, False
         """Flags set by user threads: `is_in_use` is cleared on release, and `_is_expired` is set when the user observes the expiry."""
@@ -62,7 +73,7 @@ class Hold:
         self._release_at = -math.inf
         """The earliest time for a background release, as required by `at_least`."""
         self._engine, self._cluster, self._fields, self._names, self._ttl = engine, cluster, fields, names, ttl
-        self._should_wait = timeout != 0
+        self._should_wait, self.max_hold = timeout != 0, max_hold
         self._published_state = WAITING, 0.0
         """The state and the local deadline, as published for user threads."""
         self.created_at = self._resumed_at = engine.now()
@@ -110,6 +121,16 @@ class Hold:
     def is_removed(self) -> bool:
         """Whether the hold is known not to exist in the cluster."""
         return self._machine.is_removed
+
+    @property
+    def may_outlive_process(self) -> bool:
+        """Whether a real cluster may still have the grant."""
+        return self.was_granted and not self.is_removed and not self._cluster.transport.is_in_memory
+
+    def belongs_to_exiting_thread(self) -> bool:
+        """Returns whether the calling exit handler's thread acquired the locks, and no other live thread has used them."""
+        others = (user for user in self.lost.users() if not is_exiting_worker(user))
+        return is_exiting_worker(self.blocked_worker) and not any(map(is_alive, others))
 
     def state(self) -> str:
         """Returns the current state. It reads the clock, so it can detect an expiry before the engine thread does."""
@@ -175,11 +196,9 @@ class Hold:
         self._engine.loop.call_soon(self.step)
 
     def stop(self) -> None:
-        """Cancels the wait, or reports a loss to the holder. A granted lock stays held until it is released."""
+        """Cancels the wait, or makes the holder's checks fail. A granted lock stays held until it is released."""
         self.is_stopped = True
-        if self.is_in_use and self._machine.state == HELD:
-            self.lost.set()
-        else:
+        if not (self.is_in_use and (self._machine.state == HELD or self._machine.is_lapsing)):
             self.release()
             self.step()
 
@@ -222,7 +241,8 @@ class Hold:
         self._machine.address_count, self._machine.not_before = len(self._pool.addresses), self._pool.not_before
 
     def _reset_machine(self, now: float) -> None:
-        self._machine = StateMachine(self._fields, ttl=self._ttl, wait=self._should_wait, timeout=self._wait_deadline - now, now=now)
+        timeout = self._wait_deadline - now
+        self._machine = StateMachine(self._fields, ttl=self._ttl, wait=self._should_wait, timeout=timeout, now=now, max_hold=self.max_hold)
         self._machine.may_start = False
 
     def _start(self) -> None:
@@ -239,7 +259,7 @@ class Hold:
             self._machine.on_pause(now)
         if self._is_expired:
             self._machine.expire(now)
-        elif not self.is_in_use and now >= self._release_at:
+        if not self.is_in_use and (now >= self._release_at or self._machine.is_lapsing):
             self._machine.release(now)
         return now
 
@@ -413,6 +433,9 @@ class Hold:
                 self._release_long_poll_slot()
             if state == LOST and machine.tokens:
                 self.lost.set()
+                if machine.reason == MAX_HOLD:  # Work that hangs never sees the loss.
+                    self._engine.callbacks.submit(log.warning, str(self.error()))
+                    self.wake()  # A release may be waiting for `at_least`.
             if previous == WAITING:
                 self.settled.set()
                 self.notice_ready.set()

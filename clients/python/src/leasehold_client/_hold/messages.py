@@ -7,10 +7,11 @@ from typing import Mapping, Sequence
 
 from .._connection.failure import TIMED_OUT
 from ..errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
-from .state_machine import FAILED, LEVEL_TOO_LOW, LOST, NEWER_FIELDS, REFUSED, StateMachine
+from .state_machine import FAILED, LEVEL_TOO_LOW, LOST, MAX_HOLD, NEWER_FIELDS, REFUSED, StateMachine
 
 LOSS_MESSAGES = {
     "expired": "the lease was not renewed in time",
+    MAX_HOLD: "its maximum hold has passed",
     "forced": "force-released",
     "cancelled": "the request was cancelled",
     "lease_closed": "the session was closed",
@@ -36,7 +37,7 @@ def format_owners(lock: Mapping[str, object]) -> str:
 
 def hold_error(machine: StateMachine, state: str, locks: Sequence[str]) -> LeaseholdError:
     """Returns the exception for a hold that ended in `state`, which the state machine may not have reached yet."""
-    reason = machine.reason or ("expired" if state == LOST else "released")
+    reason = machine.reason or (machine.expiry_reason if state == LOST else "released")
     names = ", ".join(locks)
     failure = machine.failure
     if state == LOST:

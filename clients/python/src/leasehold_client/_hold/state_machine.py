@@ -14,6 +14,7 @@ from .._selection.constants import PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from .._selection.responses import FINAL, NEW, ONGOING, RENEWAL, ErrorResponse
 
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
+MAX_HOLD = "max_hold"
 
 # The duration of a long poll: this fraction of the TTL, up to the maximum.
 LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX = 1 / 6, 10_000.0
@@ -33,7 +34,9 @@ NEWER_FIELDS = {"min_hold_ms": "min_hold", "value": "value"}
 class StateMachine:
     """The state of one hold, from its first request until its release completes."""
 
-    def __init__(self, fields: Mapping[str, object], *, ttl: float, wait: bool, timeout: Optional[float], now: float) -> None:
+    def __init__(
+        self, fields: Mapping[str, object], *, ttl: float, wait: bool, timeout: Optional[float], now: float, max_hold: float = math.inf
+    ) -> None:
         self.state = WAITING
         self.started_at = now
         """When the first request was sent, or the last pause ended."""
@@ -45,6 +48,9 @@ class StateMachine:
         self.grants: object = None
         """The `locks` field of the response that granted the hold."""
         self.local_deadline = -math.inf
+        self._max_hold, self._max_hold_ends_at = max_hold, math.inf
+        self.is_lapsing = False
+        """Whether the maximum hold has passed, and the work may still be running. No request is sent until `release`."""
         self.failure: Optional[Failure] = None
         """The highest-ranked failure since the last successful response."""
         self.address_count = 1
@@ -104,6 +110,11 @@ class StateMachine:
         return min(earliest, self._release_deadline)
 
     @property
+    def expiry_reason(self) -> str:
+        """The reason for a loss at the local deadline."""
+        return MAX_HOLD if self.local_deadline >= self._max_hold_ends_at else "expired"
+
+    @property
     def _effective_wait_deadline(self) -> float:
         """When the wait ends.
 
@@ -119,7 +130,7 @@ class StateMachine:
     def _next_send_at(self) -> float:
         """When the next request is due."""
         if self._last_completed is None:
-            if not self.may_start:
+            if not self.may_start or self.is_lapsing:
                 return math.inf
             if self.has_response or self.state != WAITING:
                 return self._retry_at
@@ -147,7 +158,8 @@ class StateMachine:
     def expire(self, now: float) -> None:
         """Marks a held lock as expired. Once the user has observed the expiry, it is final, even if a renewal has succeeded since."""
         if self.state == HELD:
-            self._end(LOST, "expired", now)
+            self._end(LOST, self.expiry_reason, now)
+            self.is_lapsing = self.reason == MAX_HOLD
 
     def lose(self, response: Mapping[str, object], now: float) -> None:
         """Ends a hold that the cluster has already removed."""
@@ -161,6 +173,7 @@ class StateMachine:
     def release(self, now: float) -> None:
         """Releases the locks, or cancels the wait for them."""
         self.check_deadlines(now)
+        self.is_lapsing = False
         if self.state in (WAITING, HELD):
             self._end(RELEASED, "released", now)
 
@@ -269,9 +282,9 @@ class StateMachine:
             if "min_hold_ms" in self._fields and not response.get("min_hold_ms"):
                 self._end(FAILED, LEVEL_TOO_LOW, now, {"message": "the node ignored min_hold"})
                 return True
-            self.grants = response["locks"]
+            self.grants, self._max_hold_ends_at = response["locks"], now + self._max_hold
         self.state, self.tokens = HELD, tokens
-        self.local_deadline = max(self.local_deadline, local_deadline)
+        self.local_deadline = min(max(self.local_deadline, local_deadline), self._max_hold_ends_at)
         self._record_success(request)
         return True
 

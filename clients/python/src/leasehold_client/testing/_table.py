@@ -1,4 +1,4 @@
-"""The fake's lock table. It follows crates/state-machine/RULES.md, except that only clients end their leases. Times are in milliseconds."""
+"""The fake's lock table. It follows crates/state-machine/RULES.md. Times are in milliseconds."""
 
 from __future__ import annotations
 
@@ -87,6 +87,12 @@ class LockTable:
         elif claim in self.claims(claim.name, GRANTED):
             self._record("released", claim, reason="released")
             self._remove_at(claim, claim.granted_at + claim.body.get("min_hold_ms", 0), RESERVED)
+
+    def expire(self, claim: Claim) -> None:
+        self._record("expired", claim, reason="expired")
+        reserved_until = claim.granted_at + claim.body.get("min_hold_ms", 0)
+        delayed_until = self._engine.now() + claim.body.get("lock_delay_ms", 0)
+        self._remove_at(claim, *max((reserved_until, RESERVED), (delayed_until, DELAYED)))
 
     def force_release(self, claim: Claim, note: str) -> None:
         self._record("force_released", claim, reason="forced", note=note)

@@ -34,9 +34,12 @@ _CONTROL_CHARACTER = re.compile("[\x00-\x1f\x7f-\x9f]")
 class _Request:
     hold: Hold
     claims: List[Claim]
+    renewed_at: float
 
 
 class MemoryTransport(Transport):
+    is_in_memory = True
+
     def __init__(self, engine: Engine) -> None:
         super().__init__(parse_nodes([ADDRESS], None), AccessToken("", str), engine.track_socket)
         self.engine = engine
@@ -74,6 +77,8 @@ class MemoryTransport(Transport):
     def send(self, call: Call) -> None:
         call.destination = self.pool.addresses[0]
         body: Json = call.request.body
+        if request := self._requests.get(body["id"]):
+            request.renewed_at = self.engine.now()
         if call.request.path == RELEASE_PATH:
             self._release(body["id"])
             self._respond(call, Response(200, {"released": True}))
@@ -120,9 +125,19 @@ class MemoryTransport(Transport):
                 cycle = [{"owner": wait.body["owner"], "actor": wait.actor, "waits_for": wait.name} for wait in waits]
                 return Response(200, {"state": "refused", "reason": "deadlock", "cycle": cycle})
         assert isinstance(call.sender, Hold)
-        self._requests[body["id"]] = _Request(call.sender, claims)
+        self._requests[body["id"]] = _Request(call.sender, claims, self.engine.now())
         self._table.add(claims)
+        self._expire_when_due(body["id"], body["ttl_ms"])
         return None
+
+    def _expire_when_due(self, hold_id: str, ttl: float) -> None:
+        if request := self._requests.get(hold_id):
+            left = request.renewed_at + ttl - self.engine.now() if request.claims[0].token else ttl
+            if left > 0:
+                self.engine.loop.call_later(left / 1000, self._expire_when_due, hold_id, ttl)
+            else:
+                for claim in self._requests.pop(hold_id).claims:
+                    self._table.expire(claim)
 
     def _release(self, hold_id: str) -> Optional[_Request]:
         self._waiting.pop(hold_id, None)
