@@ -9,6 +9,8 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
 import leasehold.client.ClusterUnavailableException;
 import leasehold.client.HeldLock;
@@ -44,6 +46,7 @@ final class Handle {
             case "acquire", "run" -> start(client, words);
             case "lead" -> lead(client.locks(), Driver.decode(words[2]));
             case "exit-hook" -> addExitHook(client.locks(), Driver.decode(words[2]));
+            case "share" -> share(client.locks(), Driver.decode(words[2]), words[3]);
             case "finish" -> finish.complete(words[2]);
             case "cancel" -> cancel.run();
             case "check" -> report(lock.isHeld() ? "valid" : "invalid", "");
@@ -113,6 +116,32 @@ final class Handle {
         return worker;
     }
 
+    private void share(Locks locks, String lockName, String use) {
+        var held = locks.exclusive(lockName).acquireUninterruptibly();
+        long token = held.token();
+        spawn(() -> {
+            var loss = held.loss();
+            switch (use) {
+                case "check" -> held.check();
+                case "token" -> held.token();
+                case "poll" -> loss.isDone();
+                case "timed-wait" -> waitBriefly(loss);
+                default -> {}
+            }
+            report("held", token);
+            report("lost", loss.join());
+            Thread.sleep(Long.MAX_VALUE);
+        });
+    }
+
+    private static boolean waitBriefly(CompletableFuture<?> loss) throws Exception {
+        try {
+            return loss.get(1, TimeUnit.MILLISECONDS) != null;
+        } catch (TimeoutException stillHeld) {
+            return false;
+        }
+    }
+
     private void addExitHook(Locks locks, String lockName) {
         var worker = lead(locks, lockName);
         Runtime.getRuntime().addShutdownHook(new Thread(() -> {
@@ -142,6 +171,7 @@ final class Handle {
             var value = Driver.decode(parts[1]);
             request = switch (parts[0]) {
                 case "min_hold" -> request.minHold(millis(value));
+                case "max_hold" -> request.maxHold(millis(value));
                 case "lock_delay" -> request.lockDelay(millis(value));
                 case "value" -> request.value(value);
                 case "metadata" -> request.metadata(value);

@@ -10,6 +10,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
+import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.HoldHandle;
 
@@ -20,13 +21,13 @@ import leasehold.client.internal.hold.HoldHandle;
  * also read the future much later. The future therefore completes with its lock only once code waits for it or reads
  * it. If it is garbage-collected before that, no code can have learned of the grant, and the lock is released.
  */
-final class AcquireFuture extends CompletableFuture<HeldLock> {
+class AcquireFuture extends CompletableFuture<HeldLock> {
     /** {@code allOf} and {@code anyOf} call no method of this class, so an undelivered lock polls for them. */
     private static final long POLL_MIN = MILLISECONDS.toNanos(1);
 
     private static final long POLL_MAX = MILLISECONDS.toNanos(200);
 
-    /** The pending dependent stages, including that of the constructor, and the threads that wait for this future. */
+    /** The pending dependent stages, including that of {@link #start}, and the threads that wait for this future. */
     private final AtomicInteger receivers = new AtomicInteger();
     /** The dependent stages that completed first, for example by a timeout, and that the JDK still counts. */
     private final AtomicInteger skippedStages = new AtomicInteger();
@@ -36,7 +37,8 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
     private final AtomicBoolean isDelivered = new AtomicBoolean();
     private volatile HeldLock granted;
 
-    AcquireFuture(LockRequest request, HoldHandle handle, Engine engine) {
+    /** Must be called once, before the application gets this future. */
+    AcquireFuture start(LockRequest request, HoldHandle handle, Engine engine) {
         whenComplete((lock, error) -> {
             decided.complete(null);
             if (lock == null || lock != granted) {
@@ -44,6 +46,7 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
             }
         });
         handle.settled().thenRunAsync(() -> onSettled(request, handle, engine), engine.callbacks);
+        return this;
     }
 
     @Override
@@ -108,6 +111,14 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
         return super.getNow(valueIfAbsent);
     }
 
+    /** Overrides the method of Java 19 and later. {@link AcquireFutures} overrides {@code state}. */
+    public HeldLock resultNow() {
+        if (!isDone() || isCompletedExceptionally()) {
+            throw new IllegalStateException("the acquire has not completed with a result");
+        }
+        return join();
+    }
+
     @Override
     public boolean isDone() {
         deliver();
@@ -146,7 +157,7 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
         deliverOnDemand(new WeakReference<>(this), isDelivered, handle, engine, POLL_MIN);
     }
 
-    private void deliver() {
+    void deliver() {
         var lock = granted;
         if (lock != null) {
             isDelivered.set(true);
@@ -154,7 +165,7 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
         }
     }
 
-    /** Only the number of dependents shows {@code allOf} and {@code anyOf}. One of them is the constructor's stage. */
+    /** Only the number of dependents shows {@code allOf} and {@code anyOf}. One of them is the stage of {@link #start}. */
     private boolean hasReceiver() {
         return super.isDone() || receivers.get() > 1 || getNumberOfDependents() > skippedStages.get() + 1;
     }
@@ -169,6 +180,12 @@ final class AcquireFuture extends CompletableFuture<HeldLock> {
         var future = reference.get();
         if (future == null) {
             if (!isDelivered.get()) {
+                BackgroundLog.log(
+                        System.Logger.Level.WARNING,
+                        "releasing " + String.join(", ", handle.names())
+                                + ": the future of acquireAsync was dropped before it was read. "
+                                + "To hold the lock, keep or read the future; to stop waiting, cancel it",
+                        null);
                 handle.release(0);
             }
         } else if (future.hasReceiver() || !handle.isHeld()) {

@@ -60,11 +60,13 @@ public final class HeldLock implements AutoCloseable {
      * lower than the highest it has seen.
      */
     public long token() {
+        handle.recordUse();
         return tokens.values().iterator().next();
     }
 
     /** Returns the fencing tokens, keyed by lock name. */
     public Map<String, Long> tokens() {
+        handle.recordUse();
         return Collections.unmodifiableMap(tokens);
     }
 
@@ -82,24 +84,24 @@ public final class HeldLock implements AutoCloseable {
         if (index < 0) {
             throw new IllegalArgumentException("\"" + name + "\" is not one of the acquired locks: " + this);
         }
-        return handle.status().grant().objects("locks").get(index).slot();
+        return handle.recordUse().status().grant().objects("locks").get(index).slot();
     }
 
     /** Returns whether the lock is currently held. This only reads the clock, so it is cheap to call. */
     public boolean isHeld() {
-        return handle.isHeld();
+        return handle.recordUse().isHeld();
     }
 
     /** Throws a {@link LockLostException} unless the lock is currently held. Call this method before each write. */
     public void check() {
-        if (!handle.isHeld()) {
+        if (!isHeld()) {
             throw lossException();
         }
     }
 
-    /** Returns the time until the lock expires if it is not renewed again. */
+    /** Returns the time until the lock expires if it is not renewed again, or its maximum hold has passed. */
     public Duration remaining() {
-        return Duration.ofNanos(handle.remaining());
+        return Duration.ofNanos(handle.recordUse().remaining());
     }
 
     /**
@@ -107,7 +109,10 @@ public final class HeldLock implements AutoCloseable {
      * Dependent actions run on one of the client's threads, and may block.
      */
     public CompletableFuture<Loss> loss() {
-        return handle.loss().thenApplyAsync(status -> Outcomes.toLoss(handle.names(), status), engine.callbacks);
+        var loss = new LossFuture<Loss>(handle);
+        handle.loss()
+                .thenAcceptAsync(status -> loss.complete(Outcomes.toLoss(handle.names(), status)), engine.callbacks);
+        return loss;
     }
 
     /** Registers an action to run on one of the client's threads when the lock is lost. */
@@ -124,13 +129,15 @@ public final class HeldLock implements AutoCloseable {
      * that thread then throws an {@link InterruptedException}.
      */
     public HeldLock interruptOnLoss() {
-        handle.interrupter.arm(Thread.currentThread());
+        handle.recordUse().interrupter.arm(Thread.currentThread());
         return this;
     }
 
     /**
      * Limits how much longer the lock is held, so that hung work cannot keep it forever. At the limit, this client
      * releases the lock and reports it as expired, without interrupting any thread. Another call replaces the limit.
+     *
+     * @see LockRequest#maxHold
      */
     public HeldLock expireAfter(Duration limit) {
         handle.expireAfter(Clock.clampedNanos(limit));

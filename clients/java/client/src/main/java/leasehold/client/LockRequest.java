@@ -44,9 +44,10 @@ public final class LockRequest {
     private final List<Object> locks;
     private final Map<String, Object> options;
     private final Duration ttl;
+    private final long maxHold;
 
     LockRequest(Engine engine) {
-        this(engine, new ConcurrentHashMap<>(), List.of(), List.of(), Map.of(), engine.settings.ttl());
+        this(engine, new ConcurrentHashMap<>(), List.of(), List.of(), Map.of(), engine.settings.ttl(), Clock.NEVER);
     }
 
     private LockRequest(
@@ -55,13 +56,15 @@ public final class LockRequest {
             List<String> names,
             List<Object> locks,
             Map<String, Object> options,
-            Duration ttl) {
+            Duration ttl,
+            long maxHold) {
         this.engine = engine;
         this.reentrantHolds = reentrantHolds;
         this.names = names;
         this.locks = locks;
         this.options = options;
         this.ttl = ttl;
+        this.maxHold = maxHold;
     }
 
     /** Adds an exclusive lock, which has one holder at a time. */
@@ -81,7 +84,7 @@ public final class LockRequest {
 
     /** Sets how long the lock stays held after a crash, a pause or a loss of connectivity. */
     public LockRequest ttl(Duration value) {
-        return new LockRequest(engine, reentrantHolds, names, locks, options, Settings.validateTtl(value));
+        return new LockRequest(engine, reentrantHolds, names, locks, options, Settings.validateTtl(value), maxHold);
     }
 
     /** Returns how long the lock stays held after a crash, a pause or a loss of connectivity. */
@@ -117,6 +120,19 @@ public final class LockRequest {
         }
         long roundedUpMs = (Clock.clampedNanos(minimum) + 999_999) / 1_000_000;
         return minimum.isZero() ? withoutOption(Hold.MIN_HOLD) : withOption(Hold.MIN_HOLD, roundedUpMs);
+    }
+
+    /**
+     * Keeps work that hangs from holding the lock forever. That long after the grant, the lock is lost with the reason
+     * {@link Loss.Reason#MAX_HOLD}, and renewals stop. The work may still be running, so the lock is free only once it
+     * is closed, or one TTL later. The default is zero, for no maximum.
+     */
+    public LockRequest maxHold(Duration maximum) {
+        if (maximum.isNegative()) {
+            throw new IllegalArgumentException("the maximum hold must be zero or positive, not " + maximum);
+        }
+        long nanos = maximum.isZero() ? Clock.NEVER : Clock.clampedNanos(maximum);
+        return new LockRequest(engine, reentrantHolds, names, locks, options, ttl, nanos);
     }
 
     /** Sets how long the lock cannot be acquired after it is lost, which gives the previous holder time to notice. */
@@ -192,12 +208,11 @@ public final class LockRequest {
      *
      * <p>The request leaves the queue if this future is cancelled or times out. If only a {@code get}, an
      * {@code anyOf} or a dependent stage times out, the lock is still acquired. Unless the future is then read, the
-     * lock is released after the future has been garbage-collected, which can take long: prefer {@code orTimeout}.
-     * To poll the future, use {@code isDone}, because {@code state} does not count as a read. Keep a reference
-     * to it while you wait for an {@code allOf} or {@code anyOf}, which hold none.
+     * lock is released with a warning after the future has been garbage-collected, which can take long: prefer
+     * {@code orTimeout}. Keep a reference to it while you wait for an {@code allOf} or {@code anyOf}, which hold none.
      */
     public CompletableFuture<HeldLock> acquireAsync() {
-        return new AcquireFuture(this, startHold(Clock.NEVER, null), engine);
+        return AcquireFutures.create().start(this, startHold(Clock.NEVER, null), engine);
     }
 
     /**
@@ -283,6 +298,10 @@ public final class LockRequest {
         return (Long) options.getOrDefault(Hold.MIN_HOLD, 0L);
     }
 
+    long maxHoldNanos() {
+        return maxHold;
+    }
+
     private static <T> void finishTask(HeldLock lock, T value, Throwable failure, CompletableFuture<T> result) {
         try {
             if (failure == null) {
@@ -306,19 +325,19 @@ public final class LockRequest {
 
     private LockRequest withLock(String name, Object lock) {
         Objects.requireNonNull(name, "name");
-        return new LockRequest(engine, reentrantHolds, append(names, name), append(locks, lock), options, ttl);
+        return new LockRequest(engine, reentrantHolds, append(names, name), append(locks, lock), options, ttl, maxHold);
     }
 
     private LockRequest withOption(String option, Comparable<?> value) {
         var copy = new LinkedHashMap<>(options);
         copy.put(option, Objects.requireNonNull(value, option));
-        return new LockRequest(engine, reentrantHolds, names, locks, copy, ttl);
+        return new LockRequest(engine, reentrantHolds, names, locks, copy, ttl, maxHold);
     }
 
     private LockRequest withoutOption(String option) {
         var copy = new LinkedHashMap<>(options);
         copy.remove(option);
-        return new LockRequest(engine, reentrantHolds, names, locks, copy, ttl);
+        return new LockRequest(engine, reentrantHolds, names, locks, copy, ttl, maxHold);
     }
 
     private static <T> List<T> append(List<T> list, T item) {
@@ -342,11 +361,11 @@ public final class LockRequest {
         }
         fields.putAll(options);
         if (!(options.get(ACTOR) instanceof String actor)) {
-            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, holderThread);
+            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, maxHold, holderThread);
         }
         return engine.actors.startHold(actor, client -> {
             fields.put("client", client);
-            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, holderThread);
+            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, maxHold, holderThread);
         });
     }
 

@@ -19,7 +19,9 @@ public final class Loss implements Serializable {
         /** The client was closed, or the JVM is shutting down. */
         RELEASED,
         /** The cluster no longer has a record of the lock. */
-        UNKNOWN
+        UNKNOWN,
+        /** The {@linkplain LockRequest#maxHold maximum hold} has passed. */
+        MAX_HOLD
     }
 
     private final Reason reason;

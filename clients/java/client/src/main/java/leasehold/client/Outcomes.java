@@ -18,6 +18,8 @@ final class Outcomes {
             Loss.Reason.EXPIRED,
             HoldStatus.TIME_LIMIT,
             Loss.Reason.EXPIRED,
+            HoldStatus.MAX_HOLD,
+            Loss.Reason.MAX_HOLD,
             "forced",
             Loss.Reason.FORCED,
             "cancelled",
@@ -37,6 +39,7 @@ final class Outcomes {
                 status.reason().equals(HoldStatus.TIME_LIMIT)
                         ? "it was held past its time limit"
                         : "it was not renewed in time" + inParentheses(status.error());
+            case MAX_HOLD -> "its maximum hold has passed";
             case FORCED -> "an operator force-released it" + inParentheses(note);
             case CANCELLED -> "its request was cancelled";
             case SESSION_CLOSED -> "its session was closed";

@@ -17,8 +17,8 @@ import java.util.concurrent.locks.Lock;
  * it holds, such as a shared lock as exclusive, would never end, and throws a {@link LockNotAcquiredException}. A
  * timed {@code tryLock} returns false at once.
  *
- * <p>The options of the outermost call apply, and a re-entry with a longer minimum hold throws an
- * {@link IllegalArgumentException}. Re-entering a lost lock throws a {@link LockLostException}, as does the last
+ * <p>The options of the outermost call apply, and a re-entry with a longer minimum hold or a shorter maximum
+ * hold throws an {@link IllegalArgumentException}. Re-entering a lost lock throws a {@link LockLostException}, as does the last
  * {@code unlock}. A failed re-entry leaves the count unchanged.
  */
 public final class ReentrantClusterLock implements Lock {
@@ -146,6 +146,10 @@ public final class ReentrantClusterLock implements Lock {
         if (request.minHoldMs() > outermost.request.minHoldMs()) {
             throw new IllegalArgumentException(
                     "cannot re-enter " + request + " with a longer minimum hold: request it in the outermost acquire");
+        }
+        if (request.maxHoldNanos() < outermost.request.maxHoldNanos()) {
+            throw new IllegalArgumentException(
+                    "cannot re-enter " + request + " with a shorter maximum hold: request it in the outermost acquire");
         }
         same.ifPresentOrElse(
                 entry -> entry.count++, () -> add(new Entry(request, outermost.lock.part(request.names()), outermost)));

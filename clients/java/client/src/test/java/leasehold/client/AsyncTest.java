@@ -15,6 +15,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.Consumer;
@@ -24,6 +25,8 @@ import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.condition.EnabledForJreRange;
+import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.MethodSource;
 
@@ -65,6 +68,31 @@ class AsyncTest {
         fake.makeFree("a");
         all.get();
         assertEquals(future.get().token(), holderToken(locks, "a"));
+    }
+
+    @Test
+    @EnabledForJreRange(min = JRE.JAVA_19)
+    void stateAndResultNowSeeTheGrant() throws Exception {
+        var future = request.acquireAsync();
+        var state = Future.class.getMethod("state");
+        assertEquals("RUNNING", state.invoke(future).toString());
+        fake.makeFree("a");
+        while (!state.invoke(future).toString().equals("SUCCESS")) {
+            Thread.sleep(1);
+        }
+        var lock = (HeldLock) Future.class.getMethod("resultNow").invoke(future);
+        assertEquals(lock.token(), holderToken(locks, "a"));
+    }
+
+    @Test
+    void releaseOfDroppedFutureIsLogged() throws Exception {
+        try (var log = new CapturedLog("releasing dropped")) {
+            locks.exclusive("dropped").acquireAsync();
+            while (log.messages.poll(200, MILLISECONDS) == null) {
+                System.gc();
+            }
+            waitUntil(() -> locks.get("dropped").isFree());
+        }
     }
 
     @Test

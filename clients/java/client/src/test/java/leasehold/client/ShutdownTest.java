@@ -14,10 +14,13 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests that JVM shutdown releases locks, but not while they are still in use. */
 @Timeout(60)
@@ -38,6 +41,15 @@ class ShutdownTest {
             System.out.println("held");
             switch (arguments[0]) {
                 case "return" -> {}
+                case "idle-threads" -> {
+                    lock.loss()
+                            .completeOnTimeout(null, 1, TimeUnit.MILLISECONDS)
+                            .join();
+                }
+                case "ended-callback" -> {
+                    var async = locks.exclusive("stock").acquireAsync();
+                    async.thenAccept(HeldLock::token).join();
+                }
                 case "exit" -> System.exit(3);
                 case "run" -> {
                     lock.close();
@@ -79,7 +91,10 @@ class ShutdownTest {
                 case "endless-thread" -> {
                     Runtime.getRuntime().addShutdownHook(new Thread(locks::close));
                     var isWorking = new CountDownLatch(1);
-                    var worker = new Thread(() -> Work.runForever(isWorking));
+                    var worker = new Thread(() -> {
+                        lock.check();
+                        Work.runForever(isWorking);
+                    });
                     worker.setDaemon(true);
                     worker.start();
                     isWorking.await();
@@ -121,11 +136,13 @@ class ShutdownTest {
         observer.close();
     }
 
-    @Test
-    void unclosedLockIsReleasedWhenMainReturns() throws Exception {
-        start("return");
+    @ParameterizedTest
+    @ValueSource(strings = {"return", "idle-threads", "ended-callback"})
+    void unclosedLockIsReleasedWhenMainReturns(String scenario) throws Exception {
+        start(scenario);
         assertEquals(0, program.waitFor());
         assertEquals(0, holderToken(observer, "orders"));
+        assertEquals(0, holderToken(observer, "stock"));
     }
 
     @Test
@@ -166,7 +183,7 @@ class ShutdownTest {
     }
 
     @Test
-    void closeInShutdownHookKeepsLockThatAnotherThreadMayUse() throws Exception {
+    void closeInShutdownHookKeepsLockThatAnotherThreadHasUsed() throws Exception {
         start("endless-thread");
         assertEquals(0, program.waitFor());
         assertNotEquals(0, holderToken(observer, "orders"));

@@ -2,6 +2,9 @@ package leasehold.client.internal.common;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
+import java.io.FileDescriptor;
+import java.io.FileOutputStream;
+import java.io.PrintStream;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.LinkedBlockingQueue;
@@ -28,7 +31,21 @@ public final class BackgroundLog {
 
     /** Waits briefly for the pending messages, which a halt of the JVM would drop. */
     public static void flush() {
-        CompletableFuture.runAsync(() -> {}, WRITER)
+        awaitBriefly(() -> {}, WRITER);
+    }
+
+    /**
+     * Bypasses logging and {@code System.err}, which another shutdown hook may have closed. Waits only briefly if stderr
+     * is blocked.
+     */
+    public static void printToStderr(String text) {
+        Runnable print = () -> new PrintStream(new FileOutputStream(FileDescriptor.err), true).println(text);
+        awaitBriefly(
+                print, task -> EventLoop.daemonThreadFactory().newThread(task).start());
+    }
+
+    private static void awaitBriefly(Runnable task, Executor executor) {
+        CompletableFuture.runAsync(task, executor)
                 .completeOnTimeout(null, FLUSH_MS_MAX, MILLISECONDS)
                 .join();
     }

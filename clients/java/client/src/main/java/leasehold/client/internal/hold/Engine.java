@@ -90,6 +90,11 @@ public final class Engine {
         return holds.stream().anyMatch(predicate);
     }
 
+    /** Returns false for a client of the fake. */
+    boolean isReal() {
+        return ownsLoop;
+    }
+
     public boolean isClosed() {
         return isClosed;
     }
@@ -164,9 +169,9 @@ public final class Engine {
     }
 
     /** Releases locks, and waits up to {@link Constants#RELEASE_WAIT} for all releases, including background ones. */
-    void releaseAllExcept(Predicate<HoldHandle> isKept) {
+    void releaseAllExcept(Predicate<HoldHandle> isKept, Consumer<HoldHandle> release) {
         var remaining = holds.stream().filter(isKept.negate()).toList();
-        remaining.forEach(HoldHandle::abandon);
+        remaining.forEach(release);
         long deadline = System.nanoTime() + Constants.RELEASE_WAIT;
         remaining.forEach(hold -> hold.awaitFinished(deadline - System.nanoTime()));
         loop.run(this::disconnectIfIdle);

@@ -56,6 +56,9 @@ public final class Hold {
     private Fields grant = Fields.EMPTY;
     private List<String> tokens = List.of();
     private long localDeadline = -Clock.NEVER;
+    private long maxHoldEndsAt = Clock.NEVER;
+    /** Whether the maximum hold has passed, and the work may still be running. No request is sent until the release. */
+    private boolean isLapsing;
 
     /** The requests whose responses are still accepted, by request number. */
     private final TreeMap<Integer, HoldRequest> inFlight = new TreeMap<>();
@@ -105,7 +108,8 @@ public final class Hold {
     }
 
     HoldStatus status(String error) {
-        return new HoldStatus(state, localDeadline, tokens, grant, reason, lastResponse, error);
+        return new HoldStatus(
+                state, localDeadline, tokens, grant, reason, lastResponse, error, localDeadline >= maxHoldEndsAt);
     }
 
     long startedAt() {
@@ -183,7 +187,8 @@ public final class Hold {
      */
     void expire(long now) {
         if (state == State.HELD) {
-            end(State.LOST, "expired", now);
+            isLapsing = Math.min(now, localDeadline) >= maxHoldEndsAt;
+            end(State.LOST, isLapsing ? HoldStatus.MAX_HOLD : "expired", now);
         }
     }
 
@@ -195,6 +200,7 @@ public final class Hold {
     /** Releases the locks, or cancels the wait for them. */
     void release(long now) {
         checkDeadlines(now);
+        isLapsing = false;
         if (!hasEnded()) {
             end(State.RELEASED, "released", now);
         }
@@ -203,6 +209,7 @@ public final class Hold {
     /** Ends the hold, but leaves the locks held in the cluster for {@code delay}, even if this process exits. */
     void releaseAfter(long delay, long now) {
         checkDeadlines(now);
+        isLapsing = false;
         if (state == State.HELD) {
             keepUntil = now + delay;
             end(State.RELEASED, "released", now);
@@ -284,7 +291,7 @@ public final class Hold {
 
     private void checkDeadlines(long now) {
         if (state == State.HELD && now >= localDeadline) {
-            end(State.LOST, "expired", now);
+            expire(now);
         } else if (isQueued() && retries.isEmpty() && !isStateStale && now >= spec.deadline()) {
             end(State.REFUSED, "timeout", now);
         } else if (state == State.WAITING && now >= giveUpAt()) {
@@ -310,11 +317,14 @@ public final class Hold {
 
     /** At least one release is sent: lease time stops during a cluster outage, so the locks may still be held. */
     private long abandonReleaseAt() {
-        return isReleaseSent && current == null ? releaseDeadline : Clock.NEVER;
+        return isLapsing || isReleaseSent && current == null ? releaseDeadline : Clock.NEVER;
     }
 
     /** Returns when the next request is due. */
     private long dueAt() {
+        if (isLapsing) {
+            return Clock.NEVER;
+        }
         if (!hasSent()) {
             long start = mayStart ? Math.min(notBefore, spec.deadline()) : spec.deadline();
             return isAwaitingRelease ? Clock.NEVER : Math.max(sendAt, start);
@@ -401,10 +411,13 @@ public final class Hold {
         } else if (state == State.HELD && !granted.equals(tokens)) { // The original grant was lost.
             end(State.LOST, "unknown", now);
         } else {
+            if (state == State.WAITING) {
+                maxHoldEndsAt = Math.min(now + spec.maxHold(), Clock.NEVER);
+            }
             state = State.HELD;
             tokens = granted;
             grant = response;
-            localDeadline = Math.max(localDeadline, leaseEnd);
+            localDeadline = Math.min(Math.max(localDeadline, leaseEnd), maxHoldEndsAt);
             recordSuccess(request);
         }
         return true;

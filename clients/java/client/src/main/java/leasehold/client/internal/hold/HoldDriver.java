@@ -105,7 +105,8 @@ final class HoldDriver {
     private void createHold() {
         var fields = new HashMap<>(spec.fields());
         fields.put("id", HexFormat.of().formatHex(Entropy.bytes(16)));
-        hold = new Hold(new HoldSpec(fields, spec.ttl(), spec.shouldWait(), spec.deadline()), engine.clock.now());
+        var withId = new HoldSpec(fields, spec.ttl(), spec.shouldWait(), spec.deadline(), spec.maxHold());
+        hold = new Hold(withId, engine.clock.now());
     }
 
     /** Advances the state machine, and sets the timer for the next step. */
@@ -247,6 +248,10 @@ final class HoldDriver {
         if (hold.state() == State.LOST && hold.wasGranted() && !isLossReported) {
             isLossReported = true;
             handle.reportLoss();
+            if (hold.reason().equals(HoldStatus.MAX_HOLD)) { // Work that hangs never sees the loss.
+                var message = "lost the lock " + String.join(", ", handle.names()) + ": its maximum hold has passed";
+                BackgroundLog.log(System.Logger.Level.WARNING, message, null);
+            }
         }
         if (tracker != null) {
             tracker.update(hold, engine.clock.now());

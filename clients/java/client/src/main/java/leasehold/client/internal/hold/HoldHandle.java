@@ -2,11 +2,15 @@ package leasehold.client.internal.hold;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.WeakHashMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
+import java.util.stream.Stream;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.hold.Hold.State;
@@ -38,6 +42,9 @@ public final class HoldHandle {
     private volatile boolean isExpired;
     private volatile boolean isAbandoned;
     private boolean suppressesResult;
+    /** The threads other than {@link #holderThread} that have used the locks, or null. Guarded by this object. */
+    private Set<Thread> otherUsers;
+
     private volatile long releaseDelay;
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
@@ -50,6 +57,7 @@ public final class HoldHandle {
      *
      * @param fields the fields that every request shares, excluding the id
      * @param timeout how long to wait in nanoseconds, or 0 for a try-lock
+     * @param maxHold how long after the grant renewals stop, or {@link Clock#NEVER}
      * @param holderThread the acquiring thread, or null for an asynchronous acquire
      */
     public HoldHandle(
@@ -58,13 +66,14 @@ public final class HoldHandle {
             List<String> names,
             long ttl,
             long timeout,
+            long maxHold,
             Thread holderThread) {
         this.engine = engine;
         this.names = names;
         this.holderThread = holderThread;
         createdAt = engine.clock.now();
         long deadline = Math.min(createdAt + (timeout > 0 ? timeout : Constants.TRY_LOCK), Clock.NEVER);
-        driver = new HoldDriver(engine, this, new HoldSpec(fields, ttl, timeout > 0, deadline));
+        driver = new HoldDriver(engine, this, new HoldSpec(fields, ttl, timeout > 0, deadline, maxHold));
         engine.add(this, timeout == Clock.NEVER && holderThread != null, driver::start);
     }
 
@@ -74,6 +83,26 @@ public final class HoldHandle {
 
     Thread holderThread() {
         return holderThread;
+    }
+
+    /** Records that the application is using the locks on the current thread. */
+    public HoldHandle recordUse() {
+        if (Thread.currentThread() != holderThread) {
+            synchronized (this) {
+                if (otherUsers == null) {
+                    otherUsers = Collections.newSetFromMap(new WeakHashMap<>());
+                }
+                otherUsers.add(Thread.currentThread());
+            }
+        }
+        return this;
+    }
+
+    /** Returns the threads that have acquired or used the locks. */
+    synchronized Stream<Thread> users() {
+        var others =
+                otherUsers == null ? List.<Thread>of() : otherUsers.stream().toList();
+        return Stream.concat(Stream.ofNullable(holderThread), others.stream());
     }
 
     /**
@@ -135,7 +164,8 @@ public final class HoldHandle {
                 reportLoss();
                 driver.wake();
             }
-            return snapshot.withState(State.LOST, "expired");
+            boolean isMaxHold = snapshot.endsAtMaxHold() && snapshot.localDeadline() <= timeLimit;
+            return snapshot.withState(State.LOST, isMaxHold ? HoldStatus.MAX_HOLD : "expired");
         }
         if (isAbandoned && !snapshot.tokens().isEmpty()) {
             return snapshot.withState(State.LOST, "released");
@@ -149,9 +179,16 @@ public final class HoldHandle {
         return status().state() == State.HELD;
     }
 
-    /** Returns whether the application holds the locks and has neither released them nor observed their expiry. */
+    /** Returns whether the application has not released the locks, and their lease still protects its work. */
     boolean isInUse() {
-        return isLockNeeded && !isExpired && status.state() == State.HELD;
+        return isLockNeeded
+                && (!isExpired && status.state() == State.HELD
+                        || status().reason().equals(HoldStatus.MAX_HOLD));
+    }
+
+    /** Returns whether the cluster may still have a grant that the application did not mean to leave behind. */
+    boolean mayExpire() {
+        return !status.tokens().isEmpty() && !isReleaseConfirmed && releaseDelay == 0;
     }
 
     boolean isWaiting() {
@@ -261,6 +298,13 @@ public final class HoldHandle {
         }
     }
 
+    /** Releases locks that no running thread uses, without reporting a loss. */
+    void releaseAtExit() {
+        if (isLockNeeded) {
+            release(0);
+        }
+    }
+
     boolean isLockNeeded() {
         return isLockNeeded;
     }
@@ -274,7 +318,8 @@ public final class HoldHandle {
         long now = engine.clock.now();
         if (isExpired || now >= timeLimit) {
             hold.expire(now);
-        } else if (!isLockNeeded && releaseDelay > 0) {
+        }
+        if (!isLockNeeded && releaseDelay > 0) {
             hold.releaseAfter(releaseDelay, now);
         } else if (!isLockNeeded) {
             hold.release(now);

@@ -11,8 +11,9 @@ import java.util.Map;
  * @param fields the fields that every request shares
  * @param shouldWait true to queue for the locks, false for a try-lock
  * @param deadline when to stop waiting, or {@code Clock.NEVER}
+ * @param maxHold how long after the grant renewals stop, or {@code Clock.NEVER}
  */
-record HoldSpec(Map<String, Object> fields, long ttl, boolean shouldWait, long deadline) {
+record HoldSpec(Map<String, Object> fields, long ttl, boolean shouldWait, long deadline, long maxHold) {
     private static final long POLL_INTERVAL_MAX = SECONDS.toNanos(10);
     private static final long RESPONSE_TIMEOUT_MAX = MILLISECONDS.toNanos(2_500);
     private static final long RENEWAL_DELAY_MAX = SECONDS.toNanos(1);

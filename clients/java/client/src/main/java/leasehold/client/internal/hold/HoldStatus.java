@@ -12,6 +12,7 @@ import leasehold.client.internal.common.Fields;
  * @param grant the body of the last {@code held} response
  * @param lastResponse the body of the last response that queued or ended the hold
  * @param error the most informative failure since the last successful response, or empty
+ * @param endsAtMaxHold whether the local deadline is the end of the maximum hold
  */
 public record HoldStatus(
         Hold.State state,
@@ -20,18 +21,21 @@ public record HoldStatus(
         Fields grant,
         String reason,
         Fields lastResponse,
-        String error) {
+        String error,
+        boolean endsAtMaxHold) {
     /** The reason for an expiry that {@link HoldHandle#expireAfter} has caused. */
     public static final String TIME_LIMIT = "time_limit";
 
+    public static final String MAX_HOLD = "max_hold";
+
     static final HoldStatus INITIAL =
-            new HoldStatus(Hold.State.WAITING, -Clock.NEVER, List.of(), Fields.EMPTY, "", Fields.EMPTY, "");
+            new HoldStatus(Hold.State.WAITING, -Clock.NEVER, List.of(), Fields.EMPTY, "", Fields.EMPTY, "", false);
 
     HoldStatus withState(Hold.State newState, String defaultReason) {
         return with(newState, reason.isEmpty() ? defaultReason : reason);
     }
 
     HoldStatus with(Hold.State newState, String newReason) {
-        return new HoldStatus(newState, localDeadline, tokens, grant, newReason, lastResponse, error);
+        return new HoldStatus(newState, localDeadline, tokens, grant, newReason, lastResponse, error, endsAtMaxHold);
     }
 }

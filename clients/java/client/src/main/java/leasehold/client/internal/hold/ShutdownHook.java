@@ -1,15 +1,41 @@
 package leasehold.client.internal.hold;
 
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
+import leasehold.client.internal.common.Threads;
+
 /**
  * A shutdown hook that is registered only while it is needed, so that an unused client can be unloaded. Confined to the
  * event loop.
  */
 final class ShutdownHook {
+    private static final CompletableFuture<Thread> EXITING_THREAD = new CompletableFuture<>();
+
     private final Thread thread;
     private boolean isRegistered;
 
     ShutdownHook(String name, Runnable task) {
-        thread = new Thread(null, task, name, 0, false);
+        thread = new Threads.Own(task, name) {
+            /** The JVM starts the hooks on the thread that exits. */
+            @Override
+            public void start() {
+                EXITING_THREAD.complete(Thread.currentThread());
+                super.start();
+            }
+        };
+    }
+
+    /** Returns the thread that is waiting for the hooks, as in {@code System.exit}, or null before that. */
+    static Thread exitingThread() {
+        return EXITING_THREAD.getNow(null);
+    }
+
+    /** An application's hook may start before any of this class. */
+    static void awaitExitingThread(long timeoutMs) {
+        EXITING_THREAD
+                .copy()
+                .completeOnTimeout(null, timeoutMs, TimeUnit.MILLISECONDS)
+                .join();
     }
 
     static boolean hasShutdownBegun() {

@@ -14,7 +14,8 @@ import org.junit.jupiter.api.Test;
 
 /** Tests rules that the shared vectors do not cover. */
 class HoldTest {
-    private final Hold hold = new Hold(new HoldSpec(Map.of("id", "1"), SECONDS.toNanos(30), true, Clock.NEVER), 0);
+    private final Hold hold =
+            new Hold(new HoldSpec(Map.of("id", "1"), SECONDS.toNanos(30), true, Clock.NEVER, Clock.NEVER), 0);
 
     @Test
     void waitBlockedByUnconfirmedReleaseFailsAsUnreachable() {

@@ -107,7 +107,8 @@ class VectorsTest {
                     Map.of("id", "0123456789abcdef0123456789abcdef", "locks", arguments.get("locks")),
                     MILLISECONDS.toNanos((long) arguments.get("ttl_ms")),
                     (boolean) arguments.get("wait"),
-                    timeout == null ? Clock.NEVER : now + MILLISECONDS.toNanos((long) timeout));
+                    timeout == null ? Clock.NEVER : now + MILLISECONDS.toNanos((long) timeout),
+                    Clock.NEVER);
             hold = new Hold(spec, now);
             hold.addressCount = Math.toIntExact((long) arguments.get("nodes"));
             hold.notBefore = now + new Fields(arguments).millis("delay_ms").toNanos();
