@@ -35,6 +35,7 @@ class DriverProcess:
         self.client = "driver"
         self.numbers = itertools.count(1)
         self.events: dict[str, asyncio.Queue[tuple[str, str]]] = collections.defaultdict(asyncio.Queue)
+        self.errors: list[str] = []
         # By handle.
         self.transcripts: dict[str, Transcript] = collections.defaultdict(lambda: transcript)
         self._readers = asyncio.gather(self._read_events(), self._read_errors())
@@ -65,7 +66,8 @@ class DriverProcess:
     async def _read_errors(self) -> None:
         assert self.process.stderr
         async for data in self.process.stderr:
-            self.transcripts[self.client].append(f"! {data.decode(errors='replace').rstrip()}")
+            self.errors.append(data.decode(errors="replace").rstrip())
+            self.transcripts[self.client].append(f"! {self.errors[-1]}")
 
     async def kill(self) -> None:
         await kill(self.process)

@@ -187,6 +187,59 @@ async def release_is_no_loss(world: World) -> None:
     hold.require_no_event()
 
 
+# Maximum hold
+
+
+@contract()
+async def max_hold_keeps_lock_until_work_ends(world: World) -> None:
+    start = time.monotonic()
+    work = await world.locks.start(world.lock, ttl_ms=HOUR_MS, verb="run", max_hold=300).held()
+    await work.expect("lost", containing="maximum hold")
+    require(time.monotonic() - start > 0.29, "the lock was lost early")
+    await work.check("invalid")
+    waiter = await world.queue(world.other)
+    await world.require_holders(work)
+    await work.finish("lost")
+    await waiter.held()
+
+
+@contract()
+async def max_hold_lets_hung_work_expire(world: World) -> None:
+    """The lock outlives its TTL until then. It ends without a release, so the lock delay applies."""
+    watch = await world.other.watch(world.lock)
+    hold = await world.locks.acquire(world.lock, ttl_ms=4000, max_hold=4500, lock_delay=60_000)
+    await hold.expect("lost", containing="maximum hold")
+    await watch.expect("event", containing="granted")
+    await watch.expect("event", containing="expired")
+    await world.other.start(world.lock, wait=0).expect("busy")
+    await hold.release("lost")
+
+
+@contract()
+async def max_hold_starts_at_grant(world: World) -> None:
+    start = time.monotonic()
+    await (await world.other.acquire(world.lock, min_hold=600)).release("ok")
+    hold = await world.locks.acquire(world.lock, ttl_ms=HOUR_MS, max_hold=600)
+    await hold.expect("lost", containing="maximum hold")
+    require(time.monotonic() - start > 1.19, "the time in the queue was counted")
+
+
+@contract()
+async def release_within_max_hold_is_no_loss(world: World) -> None:
+    await (await world.locks.acquire(world.lock, ttl_ms=HOUR_MS, max_hold=HOUR_MS)).release("ok")
+    await world.require_holders()
+
+
+@contract(without(differences.NO_REENTRANT_OPTIONS))
+async def reentry_with_shorter_max_hold(world: World) -> None:
+    """A re-entry shares the lease of the outermost acquire."""
+    outer = await world.locks.acquire(world.lock, task="a", max_hold=HOUR_MS)
+    await world.locks.start(world.lock, task="a", max_hold=60_000).expect("error", "rejected", containing="maximum hold")
+    await (await world.locks.acquire(world.lock, task="a", max_hold=HOUR_MS)).release("ok")
+    await (await world.locks.acquire(world.lock, task="a")).release("ok")
+    await outer.release("ok")
+
+
 # Callbacks
 
 

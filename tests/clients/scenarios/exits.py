@@ -50,6 +50,27 @@ async def stopping_work(trial: Trial, way: str) -> None:
     require_equal(await cluster.tokens(work.lock), [])
 
 
+async def main_thread_lock(trial: Trial, way: str, use: str) -> None:
+    """The exit releases it silently, unless a live thread has used it. After SIGTERM, the main thread itself is still live."""
+    cluster, _, driver = await one_node(trial)
+    lock = trial.unique("shared")
+    hold = await driver.command("share", lock, f"{lock} {use}").held()
+    await leave(driver, way)
+    is_kept = use != "none" or way == "sigterm"
+    require_equal(await cluster.tokens(lock), [hold.token] if is_kept else [])
+    require_equal(any(f"exiting without releasing {lock}" in line for line in driver.host.errors), is_kept)
+    if way != "sigterm":
+        await hold.expect("lost" if is_kept else "exited")
+
+
+async def past_max_hold(trial: Trial, way: str) -> None:
+    cluster, _, driver = await one_node(trial)
+    work = await driver.run(trial.unique("hung"), max_hold=100)
+    await work.expect("lost")
+    await leave(driver, way)
+    require_equal(await cluster.tokens(work.lock), [work.token])
+
+
 async def waiting(trial: Trial, way: str) -> None:
     cluster, _, driver = await one_node(trial)
     lock = trial.unique("awaited")
@@ -79,6 +100,12 @@ async def exit_hook(trial: Trial, way: str) -> None:
 SCENARIOS = [
     *(Scenario(f"exit-{way}-running-work", partial(running_work, way=way), languages) for way, languages in WAYS.items()),
     *(Scenario(f"exit-{way}-waiting", partial(waiting, way=way), languages) for way, languages in WAYS.items()),
+    *(
+        Scenario(f"exit-{way}-other-thread-{use}", partial(main_thread_lock, way=way, use=use), WITH_EXIT_HOOK)
+        for way, use in [("call", "none"), ("call", "check"), *(("return", use) for use in ("none", "token", "poll", "timed-wait"))]
+    ),
+    Scenario("exit-sigterm-main-thread", partial(main_thread_lock, way="sigterm", use="none"), ["java"]),
+    Scenario("exit-call-past-max-hold", partial(past_max_hold, way="call"), WITH_EXIT_HOOK),
     # SIGTERM ends Python without running any code.
     *(
         Scenario(f"exit-{way}-{name}", partial(play, way=way), ["java"] if way == "sigterm" else WITH_EXIT_HOOK)

@@ -9,3 +9,4 @@ mod migrations;
 mod minimal_clients;
 mod page;
 mod schedulers;
+mod signals;
