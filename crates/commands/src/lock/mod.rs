@@ -45,7 +45,7 @@ pub struct LockArgs {
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     at_least: Option<Duration>,
     /// Stop CMD and exit with 76 once the lock has been held this long, so that a job that hangs cannot keep it
-    /// (default: no limit)
+    /// (default: 0s, for no limit)
     #[arg(long, value_parser = parse_duration, value_name = "DUR", conflicts_with = "session")]
     max_hold: Option<Duration>,
     #[command(flatten)]

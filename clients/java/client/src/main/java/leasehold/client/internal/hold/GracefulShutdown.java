@@ -20,6 +20,8 @@ public final class GracefulShutdown implements Runnable {
             Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
 
     private final Engine engine;
+    /** Whether {@link #closeClient} has waited during this shutdown, so that its holders have had their grace period. */
+    private volatile boolean hasCloseWaited;
 
     GracefulShutdown(Engine engine) {
         this.engine = engine;
@@ -39,7 +41,7 @@ public final class GracefulShutdown implements Runnable {
                     hold.stopWork();
                 }
             }
-            awaitHolders(GracefulShutdown::mayBeInUseAtExit);
+            awaitHolders(() -> mayBeInUseAtExit().and(hold -> !hasCloseWaited || hold.outlivesClient()));
         } catch (InterruptedException interrupted) {
             // Treat an interrupt as a request to skip the rest of the grace period.
         }
@@ -74,6 +76,7 @@ public final class GracefulShutdown implements Runnable {
         }
         try {
             awaitHolders(() -> isInUseElsewhere(isExiting).and(hold -> !hold.outlivesClient()));
+            hasCloseWaited = isExiting;
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         }
