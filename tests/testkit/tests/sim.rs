@@ -241,7 +241,7 @@ fn approval_counts_for_its_whole_time() {
     for (args, case) in [
         (format!("--seed 465 --level 1 {SHORT_RUN}"), "can-stop-wait no"),
         (format!("--seed 796 {SHORT_RUN}"), "can-stop-wait no"),
-        (format!("--seed 6 {distant}"), "no near the end of an approval"),
+        (format!("--seed 4 {distant}"), "no near the end of an approval"),
     ] {
         let cases = passing_cases(&args).unwrap();
         for case in ["can-stop-wait yes", case] {

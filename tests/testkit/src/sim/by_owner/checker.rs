@@ -123,7 +123,8 @@ impl OwnerChecker<'_> {
         let is_early = call.request.action != Action::Unlock
             && !matches!(reason, LossReason::Released | LossReason::Forced)
             && ended_at < guaranteed_until;
-        is_early.then(|| format!("C4: a grant ended ({reason:?}) at {ended_at}, before {guaranteed_until}"))
+        let rule = "C4 (a lease is never given away early)";
+        is_early.then(|| format!("{rule}: a grant ended ({reason:?}) at {ended_at}, before {guaranteed_until}"))
     }
 
     fn check_observation(&self, call: &OwnerCall, response: &OwnerResponse, last_index: u64) -> Option<String> {
