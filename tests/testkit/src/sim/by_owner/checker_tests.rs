@@ -80,7 +80,7 @@ fn each_kind_of_violation_is_detected() {
     ] {
         let calls = [call(Action::Lock, 10, Some(Applied(Change::Locked(1)))), call(action, index, response)];
         let (violations, _) = check(&calls, &timeline(reason), &applied_at);
-        let invariants: Vec<_> = violations.iter().filter_map(|violation| violation.split(':').next()).collect();
+        let invariants: Vec<_> = violations.iter().filter_map(|violation| violation.split([':', ' ']).next()).collect();
         assert_eq!(invariants.join(" "), expected, "{reason:?}, {:?}", calls[1]);
     }
 }
