@@ -9,7 +9,7 @@ use std::{env, fs, io};
 const SOURCE_PATHS: [&str; 14] = [
     "../../Cargo.lock",
     "../chaos/src",
-    "../cli/src",
+    "../cli-support/src",
     "../commands/src",
     "../consensus/src",
     "../frontend/src",

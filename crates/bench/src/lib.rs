@@ -10,11 +10,11 @@
 use std::path::Path;
 
 use futures_util::future::BoxFuture;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions};
-use leasehold_cli::output::print_notice;
-use leasehold_cli::secret::TemporarySecret;
-use leasehold_cli::signals::{self, Signals};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_cli_support::output::print_notice;
+use leasehold_cli_support::secret::TemporarySecret;
+use leasehold_cli_support::signals::{self, Signals};
 use leasehold_platform::net::Dialer;
 
 mod compare;
@@ -97,7 +97,7 @@ async fn run_workload(
         leader_pid = nodes.node(leader).pid();
     }
     options.validate()?;
-    leasehold_cli::user_file::check("--svg", load_args.svg.as_deref())?;
+    leasehold_cli_support::user_file::check("--svg", load_args.svg.as_deref())?;
     let addresses = connection::target_addresses(&options, load_args.target).await?;
     let plan = RunPlan {
         ttl: load_args.ttl(&workload),

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use leasehold_cli::args::{ClientArgs, OutputArgs, parse_duration};
-use leasehold_cli::exit::Failure;
+use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_duration};
+use leasehold_cli_support::exit::Failure;
 
 use super::drivers::noop_server::NoopServerArgs;
 use super::load::Workload;

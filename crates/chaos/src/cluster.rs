@@ -5,8 +5,8 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::sync::PoisonError;
 
-use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, NodeAddresses, peer_list};
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, NodeAddresses, peer_list};
 use leasehold_platform::net::Dialer;
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};

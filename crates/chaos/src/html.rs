@@ -1,9 +1,9 @@
 //! Renders a report as one HTML page. It has no scripts, and loads nothing.
 
-use leasehold_cli::output::escape_xml;
+use leasehold_cli_support::output::escape_xml;
 use std::time::Duration;
 
-use leasehold_cli::output::sanitize;
+use leasehold_cli_support::output::sanitize;
 
 use super::NODES;
 use super::close_up::{self, CloseUp};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::LocalCluster;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::local_cluster::LocalCluster;
 use leasehold_platform::net::Dialer;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use leasehold_cli::local_cluster::{NodeAddresses, bind_five_digit_port};
-use leasehold_cli::os;
+use leasehold_cli_support::local_cluster::{NodeAddresses, bind_five_digit_port};
+use leasehold_cli_support::os;
 use rand::seq::IndexedRandom as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::tcp::{ReadHalf, WriteHalf};

@@ -9,11 +9,11 @@ use std::pin::pin;
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::{NodeAddresses, client_variables, leasehold_variables};
-use leasehold_cli::os;
-use leasehold_cli::output::sanitize;
-use leasehold_cli::signals;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::local_cluster::{NodeAddresses, client_variables, leasehold_variables};
+use leasehold_cli_support::os;
+use leasehold_cli_support::output::sanitize;
+use leasehold_cli_support::signals;
 use leasehold_reaper::control::{ControlChannel, Report, moment_from_nanos};
 use leasehold_reaper::{ReaperArgs, SignalMargins};
 use rustix::process::{Pid, Signal};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use leasehold_cli::output::{print_notice, sanitize};
+use leasehold_cli_support::output::{print_notice, sanitize};
 use leasehold_client::clock::{Clock, Moment};
 use tokio::sync::watch;
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli::exit::Exit;
-use leasehold_cli::output::{format_duration, to_millis};
+use leasehold_cli_support::exit::Exit;
+use leasehold_cli_support::output::{format_duration, to_millis};
 use serde::Serialize;
 
 use super::aim::Budget;

@@ -1,9 +1,9 @@
 //! `leasehold acquire`: acquires locks and prints their tokens. It does not renew them.
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
 use leasehold_client::Wait;
 
 use super::acquisition;

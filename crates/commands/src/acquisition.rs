@@ -1,7 +1,7 @@
 //! Prints the result of an acquire or a convert.
 
-use leasehold_cli::exit::{Exit, Failure, format_deadlock};
-use leasehold_cli::output::{self, Format, print_notice};
+use leasehold_cli_support::exit::{Exit, Failure, format_deadlock};
+use leasehold_cli_support::output::{self, Format, print_notice};
 use leasehold_client::{Acquired, Acquisition, Deadlock, GrantInfo};
 use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson};
 use serde::Serialize;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli::args::{parse_duration, parse_nonzero_duration};
+use leasehold_cli_support::args::{parse_duration, parse_nonzero_duration};
 use leasehold_client::{LockMode, LockSpec, SessionId, TTL_DEFAULT, Wait};
 use leasehold_platform::settings;
 

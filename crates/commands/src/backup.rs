@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use leasehold_cli::args::ConnectionArgs;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output;
-use leasehold_cli::user_file::{self, Access};
+use leasehold_cli_support::args::ConnectionArgs;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output;
+use leasehold_cli_support::user_file::{self, Access};
 
 use super::{ReadBackup, diagnose};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_cli::output::{format_duration, format_duration_ms, sanitize};
+use leasehold_cli_support::output::{format_duration, format_duration_ms, sanitize};
 use leasehold_client::{Client, HeldInfo, Holder, LockInfo, LockInfoExt, LockSpec, Mode, Reservation};
 
 /// The holders, reservation, lock delay and queue of a busy lock.

@@ -1,9 +1,9 @@
 //! `leasehold check`: checks whether a fencing token is still current.
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, format_duration_ms, print_notice, sanitize};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, format_duration_ms, print_notice, sanitize};
 use leasehold_client::Token;
 use leasehold_json::{LossJson, mode_name};
 use serde::Serialize;

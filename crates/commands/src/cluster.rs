@@ -11,10 +11,10 @@ mod redis_rejections;
 
 use std::collections::BTreeMap;
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::health::{failure_tolerance_text, reported_problem};
-use leasehold_cli::output;
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::health::{failure_tolerance_text, reported_problem};
+use leasehold_cli_support::output;
 use leasehold_client::{NodeStatus, StatusResponse, cluster_status, cluster_status_with_redis_rejections};
 use leasehold_json::{StatusJson, non_empty, role_name};
 use serde::Serialize;

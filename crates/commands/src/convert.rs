@@ -1,10 +1,10 @@
 //! `leasehold convert`: converts a held lock between shared and exclusive mode.
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{print_notice, sanitize};
-use leasehold_cli::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{print_notice, sanitize};
+use leasehold_cli_support::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
 use leasehold_client::{Client, Convert, Error, LockSpec, Token};
 use leasehold_proto::v1::LossReason;
 

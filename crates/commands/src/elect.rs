@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use leasehold_cli::args::{ClientArgs, parse_nonzero_duration};
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli_support::args::{ClientArgs, parse_nonzero_duration};
+use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_client::{LockSpec, TTL_DEFAULT};
 
 use super::lock::{LockJob, run_locked};

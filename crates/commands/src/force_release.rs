@@ -1,9 +1,9 @@
 //! `leasehold force-release`: releases a lock that another client holds, or ends a reservation.
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, sanitize};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, print_notice, sanitize};
 use leasehold_client::Token;
 use leasehold_json::{ForceReleaseJson, reason_name};
 

@@ -1,9 +1,9 @@
 //! `leasehold get`: shows the holders, reservations and waiters of a lock.
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, format_duration_ms, format_value, print_notice, sanitize};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, format_duration_ms, format_value, print_notice, sanitize};
 use leasehold_client::{Holder, LockInfo, Reservation, Waiter};
 use leasehold_json::LockJson;
 

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, format_duration_ms, print_notice};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, format_duration_ms, print_notice};
 use leasehold_client::{HistoryEntry, HistoryResponse, LossReason, Mode};
 use leasehold_json::HistoryJson;
 

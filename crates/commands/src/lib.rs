@@ -4,10 +4,10 @@
 use std::path::Path;
 
 use futures_util::future::LocalBoxFuture;
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{print_result, to_millis};
-use leasehold_cli::{broken_pipe, connectivity, signals};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{print_result, to_millis};
+use leasehold_cli_support::{broken_pipe, connectivity, signals};
 use leasehold_client::{ClientOptions, Error, LossReason};
 use leasehold_json::reason_name;
 

@@ -1,6 +1,6 @@
 //! Formats locks as JSON and as text, consistently across all subcommands.
 
-use leasehold_cli::output::{format_duration_ms, sanitize};
+use leasehold_cli_support::output::{format_duration_ms, sanitize};
 use leasehold_client::{GrantInfo, LockMode, Loss, LossInfo, LossReason, Mode};
 use leasehold_json::{GrantJson, ModeJson, mode_name};
 

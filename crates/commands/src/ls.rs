@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_cli::args::{ClientArgs, OutputArgs, parse_duration};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, StreamingTable, format_age_ms, format_duration_ms, print_notice};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_duration};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, Format, StreamingTable, format_age_ms, format_duration_ms, print_notice};
 use leasehold_client::{LockInfo, Reservation};
 use leasehold_json::LockJson;
 

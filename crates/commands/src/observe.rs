@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_value, sanitize};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, Format, format_value, sanitize};
 use leasehold_client::Leader;
 use leasehold_json::ValueJson;
 use serde::Serialize;

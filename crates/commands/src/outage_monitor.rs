@@ -4,10 +4,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use leasehold_cli::args::ConnectionArgs;
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::print_notice;
+use leasehold_cli_support::args::ConnectionArgs;
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::print_notice;
 
 /// Tracks the cluster's availability as last reported to the user.
 #[derive(Debug)]

@@ -1,8 +1,8 @@
 //! `leasehold redis`: maps Redis databases to namespaces, and moves locks from and to a Redis.
 
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output;
 use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
 use leasehold_redis_copy::{self as copy, CopyArgs, FinishArgs, MoveArgs, MoveCommand, OpenArgs, Side};
 use serde::Serialize;

@@ -1,9 +1,9 @@
 //! `leasehold release`: releases locks by name and fencing token.
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, print_notice, sanitize};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, Format, print_notice, sanitize};
 use leasehold_client::{Client, ReleasedLock, Token};
 use leasehold_json::reason_name;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! `leasehold cluster remove`: permanently removes a node from the cluster.
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output;
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output;
 use serde::Serialize;
 
 use super::{diagnose, print_result};

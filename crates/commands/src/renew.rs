@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold_cli::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, sanitize};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, sanitize};
 use leasehold_client::{Client, LeaseId, Renewed};
 use serde::Serialize;
 

@@ -3,8 +3,8 @@
 use std::io::Read as _;
 use std::path::PathBuf;
 
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output;
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{ClusterSecret, ca_certificates_pem, parse_secrets};
 

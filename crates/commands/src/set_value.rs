@@ -1,9 +1,9 @@
 //! `leasehold set-value`: replaces the value published with a grant.
 
-use leasehold_cli::args::{ClientArgs, OutputArgs};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, sanitize};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, print_notice, sanitize};
 use leasehold_client::{Token, ValueSet};
 use leasehold_json::reason_name;
 use serde::Serialize;

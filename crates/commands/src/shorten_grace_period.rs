@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, format_duration_ms};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, format_duration_ms};
 use leasehold_client::clock::Clock;
 use serde::Serialize;
 

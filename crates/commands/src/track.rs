@@ -4,9 +4,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, print_output};
+use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, print_notice, print_output};
 use leasehold_client::{Setting, SettingChange, SettingKind, TrackedPattern, change_setting};
 use leasehold_json::TrackedPatternJson;
 use serde_json::json;

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use leasehold_cli::broken_pipe;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{print_notice, sanitize};
+use leasehold_cli_support::broken_pipe;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{print_notice, sanitize};
 use leasehold_client::{Client, LockInfo, LockInfoExt, LockMode, LockSpec};
 use leasehold_platform::settings;
 

@@ -20,7 +20,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold_cli::args::ENDPOINT_DEFAULT;
+use leasehold_cli_support::args::ENDPOINT_DEFAULT;
 use leasehold_consensus::clock::Clock;
 use leasehold_consensus::storage::Storage;
 use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, RestoreOptions, belongs_to_cluster, read_cluster_size};
@@ -245,7 +245,7 @@ impl Settings {
         };
         node.validate()?;
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
-        let host_names = [encryption.host_names(own_addresses), vec![leasehold_cli::os::hostname()]].concat();
+        let host_names = [encryption.host_names(own_addresses), vec![leasehold_cli_support::os::hostname()]].concat();
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
         let redis = file.redis.resolve(&mut warnings)?;
         let http_origins = parse_origins(&args.http_origins.or(file.http_origins).unwrap_or_default())?;

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::local_cluster::DEMO_STORE_NAME;
-use leasehold_cli::output;
-use leasehold_cli::signals::Signals;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::local_cluster::DEMO_STORE_NAME;
+use leasehold_cli_support::output;
+use leasehold_cli_support::signals::Signals;
 use leasehold_consensus::Readiness;
 use leasehold_frontend::{DaprListeners, DaprStore, RedisListeners};
 use leasehold_platform::settings::Secret;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use clap::ValueEnum as _;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, Ports, client_variables};
-use leasehold_cli::output::{print_notice, print_output, print_table, program_command};
-use leasehold_cli::signals::Signals;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, Ports, client_variables};
+use leasehold_cli_support::output::{print_notice, print_output, print_table, program_command};
+use leasehold_cli_support::signals::Signals;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::settings::Secret;
 

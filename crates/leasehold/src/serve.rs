@@ -6,10 +6,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::os;
-use leasehold_cli::signals::Signals;
-use leasehold_cli::{output, output_queue};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::os;
+use leasehold_cli_support::signals::Signals;
+use leasehold_cli_support::{output, output_queue};
 use leasehold_consensus::{Node, StartError, StopReason, belongs_to_cluster, check_restore, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, RedisListeners};
 use leasehold_platform::net::Listener;

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use leasehold_cli::os::{NOTIFY_SOCKET_VARIABLE, notify_socket_address};
+use leasehold_cli_support::os::{NOTIFY_SOCKET_VARIABLE, notify_socket_address};
 use leasehold_consensus::{Node, Readiness};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;

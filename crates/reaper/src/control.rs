@@ -16,8 +16,8 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_cli::connection::ConnectionSettings;
-use leasehold_cli::os;
+use leasehold_cli_support::connection::ConnectionSettings;
+use leasehold_cli_support::os;
 use leasehold_client::clock::{Clock, Moment, TimeSource};
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::{Pid, Signal};

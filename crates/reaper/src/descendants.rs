@@ -6,7 +6,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use leasehold_cli::os::{self, Process, ProcessEntry};
+use leasehold_cli_support::os::{self, Process, ProcessEntry};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process_group, test_kill_process_group, wait,

@@ -10,8 +10,8 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::{env, io};
 
-use leasehold_cli::exit::Exit;
-use leasehold_cli::os;
+use leasehold_cli_support::exit::Exit;
+use leasehold_cli_support::os;
 use rustix::process::{Pid, Signal, getpgrp, getppid};
 use rustix::termios::tcgetpgrp;
 

@@ -11,10 +11,10 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure, report_result};
-use leasehold_cli::os::{self, Process};
-use leasehold_cli::output::{print_notice, sanitize};
-use leasehold_cli::signals::{Signals, unblock_signals};
+use leasehold_cli_support::exit::{Exit, Failure, report_result};
+use leasehold_cli_support::os::{self, Process};
+use leasehold_cli_support::output::{print_notice, sanitize};
+use leasehold_cli_support::signals::{Signals, unblock_signals};
 use leasehold_client::clock::{Clock, Moment};
 use rustix::process::{Pid, Signal, WaitStatus, getpid, getppid, kill_process, kill_process_group};
 use rustix::stdio::{dup2_stdin, dup2_stdout};

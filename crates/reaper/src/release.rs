@@ -1,9 +1,9 @@
 //! Releases the locks after `leasehold lock` has been killed, for example by `kill -9` or the OOM killer. Otherwise
 //! they would stay held until the lease expires, even though the command is gone.
 
-use leasehold_cli::connection::ConnectionSettings;
-use leasehold_cli::output::print_notice;
-use leasehold_cli::signals::exit_code;
+use leasehold_cli_support::connection::ConnectionSettings;
+use leasehold_cli_support::output::print_notice;
+use leasehold_cli_support::signals::exit_code;
 use leasehold_client::{Client, ClientOptions, Error, Token};
 use rustix::process::Signal;
 

@@ -1,8 +1,8 @@
 //! Reads the locks, limits and latest token of the cluster. The Redis port cannot list keys, so this uses the native API.
 
-use leasehold_cli::args::ClientArgs;
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli_support::args::ClientArgs;
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_client::{Client, ClientOptions, Holder, LockInfo, Mode};
 use leasehold_redis::names;
 

@@ -1,8 +1,8 @@
 //! Connects to both sides, compares them, and copies the locks.
 
-use leasehold_cli::connectivity::diagnose_error;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{print_notice, sanitize};
+use leasehold_cli_support::connectivity::diagnose_error;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{print_notice, sanitize};
 use leasehold_client::clock::Clock;
 use leasehold_redis::COPY_CLIENT_NAME;
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use leasehold_cli::connectivity::diagnose_error;
-use leasehold_cli::exit::Failure;
+use leasehold_cli_support::connectivity::diagnose_error;
+use leasehold_cli_support::exit::Failure;
 use leasehold_client::{ClientOptions, OwningSide, RedisMove, SetRedisMoveRequest};
 use leasehold_platform::random;
 use rand::Rng;

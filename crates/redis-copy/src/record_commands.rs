@@ -1,8 +1,8 @@
 //! `leasehold redis finish` and `open`, which change only the record.
 
-use leasehold_cli::connectivity::diagnose_error;
-use leasehold_cli::exit::Failure;
-use leasehold_cli::output;
+use leasehold_cli_support::connectivity::diagnose_error;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::output;
 
 use super::args::{FinishArgs, OpenArgs};
 use super::record::Record;

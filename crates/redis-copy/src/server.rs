@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::try_join_all;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{format_duration, sanitize};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{format_duration, sanitize};
 use leasehold_platform::net::{ByteStream, Dialer};
 use leasehold_redis::{Protocol, Reply};
 use redis_protocol::resp2::decode::decode_bytes_mut;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use leasehold_cli::exit::Failure;
+use leasehold_cli_support::exit::Failure;
 use leasehold_client::clock::Clock;
 use tokio::task::JoinSet;
 

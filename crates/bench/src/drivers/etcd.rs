@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use leasehold_cli::exit::Failure;
+use leasehold_cli_support::exit::Failure;
 use leasehold_client::clock::Clock;
 use tokio::process::Command;
 

@@ -1,7 +1,7 @@
 //! Drives the same Leasehold nodes through their other APIs: Dapr's lock API, JSON holds and the Redis protocol.
 
-use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::NodeAddresses;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::local_cluster::NodeAddresses;
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
 use leasehold_proto::dapr::dapr_client::DaprClient;

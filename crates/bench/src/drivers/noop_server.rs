@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::Stream;
-use leasehold_cli::exit::{Exit, Failure};
+use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::lock_service_server::{LockService, LockServiceServer};
 use leasehold_proto::v1::{self, AcquireRequest, AcquireResponse, Grant, Granted, ReleaseRequest, ReleaseResponse};

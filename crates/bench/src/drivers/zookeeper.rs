@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use leasehold_cli::exit::Failure;
-use leasehold_cli::output::to_millis;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::output::to_millis;
 use leasehold_client::clock::Clock;
 use leasehold_platform::names;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::Failure;
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::Failure;
 use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
 use leasehold_platform::net::{AuthChannel, Dialer};
 use leasehold_proto::v1::lock_service_client::LockServiceClient;

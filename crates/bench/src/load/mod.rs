@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use leasehold_cli::exit::Failure;
-use leasehold_cli::output::to_millis;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::output::to_millis;
 use leasehold_client::TTL_DEFAULT;
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_platform::net::Dialer;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use leasehold_cli::output::to_millis;
+use leasehold_cli_support::output::to_millis;
 use leasehold_client::clock::Moment;
 use leasehold_proto::v1::AcquireResponse;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_cli::args::ConnectionArgs;
-use leasehold_cli::exit::Failure;
-use leasehold_cli::output::{Format, is_plain_in_shell, print_bytes, print_notice, sanitize, shell_quote};
+use leasehold_cli_support::args::ConnectionArgs;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::output::{Format, is_plain_in_shell, print_bytes, print_notice, sanitize, shell_quote};
 use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
 use leasehold_platform::token::AccessToken;
 use serde_json::json;

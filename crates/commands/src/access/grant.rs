@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{Format, print_notice, sanitize};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{Format, print_notice, sanitize};
 use leasehold_client::{AccessChange, AccessRole, GrantAccess};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::token::AccessToken;

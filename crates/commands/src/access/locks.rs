@@ -1,8 +1,8 @@
 //! `leasehold access locks`: lists the locks that a principal holds.
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, format_duration_ms};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, format_duration_ms};
 use leasehold_client::PrincipalLock;
 use leasehold_json::HolderJson;
 use serde::Serialize;

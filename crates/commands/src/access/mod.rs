@@ -7,9 +7,11 @@ mod locks;
 mod parse;
 mod require;
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms, print_notice, print_output, sanitize, shell_quote};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{
+    self, Format, format_duration_ms, print_notice, print_output, sanitize, shell_quote,
+};
 use leasehold_client::{
     AccessChange, AccessEntry, ClientOptions, DropOldAccess, ListAccessResponse, RevokeAccess, RotateAccess,
 };

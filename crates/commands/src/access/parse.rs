@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::sanitize;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::sanitize;
 use leasehold_client::{AccessEntry, AccessRole};
 use leasehold_platform::settings;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_duration_ms, print_notice};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, Format, format_duration_ms, print_notice};
 use leasehold_client::{AccessChange, ClientOptions, Error, RequireAccess, UnnamedUse, access, cluster_status};
 use serde::Serialize;
 

@@ -15,10 +15,10 @@ use std::time::UNIX_EPOCH;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use leasehold_cli::args::ConnectionArgs;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output;
-use leasehold_cli::user_file::{self, Access};
+use leasehold_cli_support::args::ConnectionArgs;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output;
+use leasehold_cli_support::user_file::{self, Access};
 use leasehold_platform::settings::display_path;
 
 use self::redact::Redactor;

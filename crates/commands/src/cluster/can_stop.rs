@@ -5,10 +5,10 @@
 
 use std::time::Duration;
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
-use leasehold_cli::output::{self, Format};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
+use leasehold_cli_support::output::{self, Format};
 use leasehold_client::clock::Clock;
 use serde::Serialize;
 

@@ -1,6 +1,6 @@
 //! The part of `cluster status` and `cluster health` about namespaces that are closed to Redis clients.
 
-use leasehold_cli::output::sanitize;
+use leasehold_cli_support::output::sanitize;
 use leasehold_client::{ClientOptions, OwningSide, StatusResponse, redis_moves};
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use leasehold_cli::output::print_notice;
+use leasehold_cli_support::output::print_notice;
 use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
 use leasehold_platform::names;
 

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs, parse_duration};
-use leasehold_cli::connectivity;
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::health::{CheckError, EXIT_TEMPFAIL, HealthReport, fetch_status};
-use leasehold_cli::output::{self, Format};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::health::{CheckError, EXIT_TEMPFAIL, HealthReport, fetch_status};
+use leasehold_cli_support::output::{self, Format};
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
 

@@ -1,6 +1,6 @@
 //! The lines of `cluster status` about rejected Redis commands.
 
-use leasehold_cli::output::{format_duration_ms, sanitize};
+use leasehold_cli_support::output::{format_duration_ms, sanitize};
 use leasehold_client::{RedisRejection, RedisRejections};
 use leasehold_json::non_empty;
 

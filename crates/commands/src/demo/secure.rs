@@ -2,9 +2,9 @@
 
 use std::io::{self, Write as _};
 
-use leasehold_cli::exit::Failure;
-use leasehold_cli::local_cluster::LocalCluster;
-use leasehold_cli::secret::TemporarySecret;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::local_cluster::LocalCluster;
+use leasehold_cli_support::secret::TemporarySecret;
 use leasehold_client::{
     AccessChange, AccessRole, Client, ClientOptions, Error, GrantAccess, TryAcquire, change_access, cluster_status,
 };

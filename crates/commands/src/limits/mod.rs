@@ -2,9 +2,9 @@
 
 mod text;
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, print_notice, sanitize};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, print_notice, sanitize};
 use leasehold_client::{Error, LimitChange, LimitInfo, LimitUnit};
 use leasehold_json::{non_empty, strip_enum_prefix as enum_name};
 use leasehold_platform::settings;

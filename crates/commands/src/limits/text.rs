@@ -1,7 +1,7 @@
 //! Parses and formats the names and values of limits.
 
-use leasehold_cli::args::parse_duration;
-use leasehold_cli::output::format_duration_ms;
+use leasehold_cli_support::args::parse_duration;
+use leasehold_cli_support::output::format_duration_ms;
 use leasehold_client::{LimitChange, LimitInfo, LimitUnit};
 use leasehold_platform::settings;
 

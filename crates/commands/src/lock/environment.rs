@@ -1,6 +1,6 @@
 //! The environment variables that describe the held locks to the command.
 
-use leasehold_cli::args::ClientArgs;
+use leasehold_cli_support::args::ClientArgs;
 use leasehold_client::MultiGuard;
 use leasehold_platform::settings;
 

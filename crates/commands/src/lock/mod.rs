@@ -3,13 +3,13 @@
 use std::ffi::OsString;
 use std::time::Duration;
 
-use leasehold_cli::args::{ClientArgs, parse_duration};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::os;
-use leasehold_cli::os::NOTIFY_SOCKET_VARIABLE;
-use leasehold_cli::output::{self, print_notice, sanitize};
-use leasehold_cli::signals::{self, CLEANUP_TIMEOUT, Signals};
-use leasehold_cli::{broken_pipe, connectivity};
+use leasehold_cli_support::args::{ClientArgs, parse_duration};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::os;
+use leasehold_cli_support::os::NOTIFY_SOCKET_VARIABLE;
+use leasehold_cli_support::output::{self, print_notice, sanitize};
+use leasehold_cli_support::signals::{self, CLEANUP_TIMEOUT, Signals};
+use leasehold_cli_support::{broken_pipe, connectivity};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, Error, LockSetBuilder, LockSpec, MultiGuard, SessionId, TryAcquire, Wait};
 use rustix::process::{Signal, kill_current_process_group};

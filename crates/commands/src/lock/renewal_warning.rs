@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use leasehold_cli::connectivity;
-use leasehold_cli::output::{format_duration, print_notice};
+use leasehold_cli_support::connectivity;
+use leasehold_cli_support::output::{format_duration, print_notice};
 
 use super::supervise::HeldLocks;
 

@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Duration;
 
-use leasehold_cli::connection::ConnectionSettings;
-use leasehold_cli::exit::Failure;
-use leasehold_cli::os;
-use leasehold_cli::output::{format_duration, print_notice, sanitize};
-use leasehold_cli::signals::{Signals, exit_code, with_signals_blocked};
+use leasehold_cli_support::connection::ConnectionSettings;
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::os;
+use leasehold_cli_support::output::{format_duration, print_notice, sanitize};
+use leasehold_cli_support::signals::{Signals, exit_code, with_signals_blocked};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report};

@@ -3,7 +3,7 @@
 //! A node that waits for the CPU also syncs and responds late, and a heartbeat can wait for a disk. Each time therefore
 //! counts only as far as those do not explain it.
 
-use leasehold_cli::output::{self, format_age_ms, print_output};
+use leasehold_cli_support::output::{self, format_age_ms, print_output};
 use leasehold_client::{LatencyResponse, NodeLatency, RoundTrip, TopEntry, TopResponse};
 use serde::Serialize;
 

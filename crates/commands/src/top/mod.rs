@@ -5,9 +5,9 @@ mod latency;
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use leasehold_cli::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format, format_age_ms, print_notice, print_output};
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, Format, format_age_ms, print_notice, print_output};
 use leasehold_client::{Error, TopEntry, TopResponse};
 use leasehold_json::TopJson;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! Runs every subcommand that is not a node. Only those that need server code or the whole CLI definition are here.
 
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::{connectivity, signals};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::{connectivity, signals};
 use leasehold_commands::{bundle, demo};
 
 use crate::cli::{CliCommand, DebugCommand};

@@ -101,7 +101,7 @@ pub(crate) struct ServeArgs {
     /// Restore the cluster and grant no locks for this long, because clients may still act on locks from the lost
     /// cluster. Set it on one node only (default with --restore: the lost cluster's maximum TTL)
     #[arg(long, alias = "quiet", env = "LEASEHOLD_GRACE_PERIOD", value_name = "DUR",
-          value_parser = leasehold_cli::args::parse_duration)]
+          value_parser = leasehold_cli_support::args::parse_duration)]
     pub(super) grace_period: Option<Duration>,
     /// Confirm that all clients that held locks in the lost cluster are stopped; same as --grace-period 0s
     #[arg(long, env = "LEASEHOLD_HOLDERS_STOPPED", num_args = 0..=1, require_equals = true, default_missing_value = "true",

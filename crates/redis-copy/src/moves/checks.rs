@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_cli::exit::Failure;
+use leasehold_cli_support::exit::Failure;
 
 use super::Mover;
 use crate::copier::Copier;

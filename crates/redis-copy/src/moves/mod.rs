@@ -13,8 +13,8 @@ mod checks;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_cli::exit::{Exit, Failure};
-use leasehold_cli::output::{self, Format};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output::{self, Format};
 use leasehold_client::clock::Clock;
 use leasehold_platform::random;
 use rand::Rng;

@@ -8,7 +8,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
-use leasehold_cli::local_cluster::{
+use leasehold_cli_support::local_cluster::{
     LocalCluster, LocalClusterOptions, LocalNode, bind_five_digit_port, leasehold_variables,
 };
 use leasehold_client::clock::{Clock, Moment};

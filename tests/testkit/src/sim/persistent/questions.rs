@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
-use leasehold_cli::exit::Exit;
-use leasehold_cli::health::{HealthReport, StopCheck, Verdict};
+use leasehold_cli_support::exit::Exit;
+use leasehold_cli_support::health::{HealthReport, StopCheck, Verdict};
 use leasehold_client::{Acquisition, Client, ClientOptions, Error, Wait, cluster_status, remove_node};
 use leasehold_platform::simulation;
 use rand::Rng;
