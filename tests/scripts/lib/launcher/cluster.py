@@ -15,7 +15,7 @@ from typing import Container, NamedTuple, Sequence
 
 from .processes import CommandError, Word, bounded, kill, output, start_logged, until
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[4]
 # As in deploy/systemd/leasehold.service.
 RESTART_DELAY_S = 3
 

@@ -6,12 +6,12 @@ import os
 import subprocess
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[4]
 BINARY = Path(os.environ.get("LEASEHOLD_BIN", ROOT / "target/debug/leasehold")).resolve()
 ENVIRONMENT = {
     **os.environ,
     "PATH": f"{BINARY.parent}{os.pathsep}{os.environ['PATH']}",
-    "PYTHONPATH": f"{ROOT / 'clients/python/src'}{os.pathsep}{ROOT / 'tests'}",
+    "PYTHONPATH": f"{ROOT / 'clients/python/src'}{os.pathsep}{ROOT / 'tests/scripts/lib'}",
     "PYTHONPYCACHEPREFIX": str(ROOT / "target/bytecode"),
     "PYTHONDONTWRITEBYTECODE": "",
 }

@@ -78,7 +78,7 @@ def repeat(work: Callable[[], object], expected: type[Exception] = LeaseholdErro
 
 
 def create() -> int:
-    Ledger().db.executescript(SCHEMA + (Path(__file__).resolve().parents[3] / "deploy/fence/sqlite.sql").read_text())
+    Ledger().db.executescript(SCHEMA + (Path(__file__).resolve().parents[5] / "deploy/fence/sqlite.sql").read_text())
     return 0
 
 
