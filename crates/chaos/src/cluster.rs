@@ -12,11 +12,13 @@ use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::net::unix::pipe;
 
-use super::GRANT_LOG_TARGET;
-use super::NODES;
 use super::events::{Event, record};
 use super::network::{Network, RequesterByPorts};
+use super::plan::NODES;
 use super::timeline::Recorder;
+
+/// The target of the log lines in which a node reports its grants.
+pub const GRANT_LOG_TARGET: &str = "leasehold::grants";
 
 /// Forms a cluster, and stops it again. Its membership then has peer addresses that nothing listens on, so a node that
 /// falls back on them cannot bypass its proxies.

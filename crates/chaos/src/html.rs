@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use leasehold_cli_support::output::sanitize;
 
-use super::NODES;
 use super::close_up::{self, CloseUp};
+use super::plan::NODES;
 use super::report::{GROUP_COLUMNS, Report};
 use super::timeline::{Hold, Target};
 use super::verdict::{Outcome, count, seconds};

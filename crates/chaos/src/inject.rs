@@ -8,12 +8,11 @@ use leasehold_platform::net::Dialer;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
-use super::NODES;
 use super::aim::Budget;
 use super::groups::TAKEOVERS_MIN;
 use super::network::{Conditions, Network, Party};
 use super::operator::Operator;
-use super::plan::{FORCE_RELEASE, FaultKind, NodeFault, Step, plan};
+use super::plan::{FORCE_RELEASE, FaultKind, NODES, NodeFault, Step, plan};
 use super::program::Copy;
 use super::timeline::{Fault, Recorder, Target, Timeline};
 

@@ -48,20 +48,18 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::aim::Budget;
+pub use self::cluster::GRANT_LOG_TARGET;
 use self::command_line::CommandLine;
 use self::groups::Groups;
 use self::inject::Injector;
 use self::network::Network;
 use self::operator::Operator;
-use self::plan::{FAULTS, FaultSet};
+use self::plan::{FAULTS, FaultSet, NODES};
 use self::program::{Copy, Program, ensure_executable};
 use self::report::Report;
 use self::timeline::{Recorder, Timeline};
 use self::verdict::{CheckResult, Run, count};
 
-/// The target of the log lines in which a node reports its grants.
-pub const GRANT_LOG_TARGET: &str = "leasehold::grants";
-const NODES: u64 = 3;
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 /// The copies have this long to take their first lock, or `--duration` if that is longer.
 const FIRST_GRANT_WAIT_MIN: Duration = Duration::from_secs(30);

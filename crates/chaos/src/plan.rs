@@ -7,6 +7,8 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
+pub(super) const NODES: u64 = 3;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultKind {
     Holder(HolderFault),
@@ -162,7 +164,7 @@ pub(super) fn plan(seed: u64, kinds: impl Iterator<Item = FaultKind>) -> impl It
             pause: Duration::from_millis(rng.random_range(200..800)),
             fraction: freeze.map_or_else(|| rng.random(), |_| moments[0]),
             resumption: moments[1],
-            node: rng.random_range(1..=super::NODES),
+            node: rng.random_range(1..=NODES),
             duration: Duration::from_millis(rng.random_range(500..3_000)),
         })
     })

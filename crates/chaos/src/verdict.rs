@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use leasehold_cli_support::exit::Exit;
-use leasehold_cli_support::output::{format_duration, to_millis};
+use leasehold_cli_support::output::{format_duration, sanitize, to_millis};
 use serde::Serialize;
 
 use super::aim::Budget;
 use super::groups::{Group, TAKEOVERS_MIN};
 use super::plan::{FaultKind, FaultSet};
 use super::timeline::{AFTEREFFECTS, FENCE_ERROR, Fault, Hold, Stall, Target, Timeline};
-use super::warnings::describe_cycle;
 
 /// The number of losses to report beside those that a fault was aimed at. Some programs let every lease expire.
 const OTHER_LOSSES_MAX: usize = 100;
@@ -216,6 +215,15 @@ impl<'a> Run<'a> {
 /// The nodes log the remaining time, which is a little less than the TTL.
 fn round_up(ttl: Duration) -> Duration {
     Duration::from_millis(to_millis(ttl).next_multiple_of(if ttl.as_secs() < 5 { 100 } else { 1_000 }))
+}
+
+pub(super) fn describe_cycle(stall: &Stall) -> String {
+    let steps = stall.holds.iter().zip(stall.holds.iter().cycle().skip(1)).map(|(hold, next)| {
+        let (copy, held, wanted) = (hold.copy().unwrap_or_default(), sanitize(&hold.lock), sanitize(&next.lock));
+        format!("copy {copy} held \"{held}\" and waited for \"{wanted}\"")
+    });
+    let (steps, since) = (steps.collect::<Vec<_>>().join(", while "), seconds(stall.since));
+    format!("{steps}, for at least {:.0} s from {since}", stall.duration.as_secs_f64())
 }
 
 pub(super) fn seconds(time: Duration) -> String {

@@ -6,7 +6,7 @@ use leasehold_cli_support::exit::Exit;
 use leasehold_cli_support::output::{format_duration, sanitize};
 
 use super::timeline::{AFTEREFFECTS, CopyRecord, Hold, Stall, Target};
-use super::verdict::{Outcome, Run, count, seconds};
+use super::verdict::{Outcome, Run, count, describe_cycle, seconds};
 
 pub(super) const DEADLOCK_REMEDY: &str = "acquire the locks in one request, or always in the same order";
 /// So many takeovers find a bug that shows in one of ten with a probability of 88 %.
@@ -138,13 +138,4 @@ impl<'a> Run<'a> {
         let since = if has_locked { format!(" again after {}", seconds(idle_since)) } else { String::new() };
         (is_idle && !is_standby).then(|| format!("copy {copy} never took a lock{since}: it may be stuck, or starved"))
     }
-}
-
-pub(super) fn describe_cycle(stall: &Stall) -> String {
-    let steps = stall.holds.iter().zip(stall.holds.iter().cycle().skip(1)).map(|(hold, next)| {
-        let (copy, held, wanted) = (hold.copy().unwrap_or_default(), sanitize(&hold.lock), sanitize(&next.lock));
-        format!("copy {copy} held \"{held}\" and waited for \"{wanted}\"")
-    });
-    let (steps, since) = (steps.collect::<Vec<_>>().join(", while "), seconds(stall.since));
-    format!("{steps}, for at least {:.0} s from {since}", stall.duration.as_secs_f64())
 }
