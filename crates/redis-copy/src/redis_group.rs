@@ -19,7 +19,6 @@ pub(super) const MANUAL_CUT_ADVICE: &str =
 const BUILT_IN_MODULES: [&str; 2] = ["vectorset", "lua"];
 
 /// The modules that only the config file loads, according to the operator. Redis does not report that.
-#[derive(Default)]
 pub(super) struct SafeModules {
     pub(super) names: BTreeSet<String>,
     pub(super) accepts_more: bool,
@@ -43,6 +42,7 @@ impl RedisGroup {
         user: &str,
         mut pending: Vec<String>,
         skips_unreachable: bool,
+        modules: SafeModules,
     ) -> Result<Self, Failure> {
         let mut skipped = Vec::new();
         let (mut seen, mut replicas) = (BTreeSet::from([primary.server.url.address.clone()]), Vec::new());
@@ -76,7 +76,7 @@ impl RedisGroup {
                 }
             }
         }
-        Ok(Self { user: user.to_owned(), replicas, skipped, modules: SafeModules::default() })
+        Ok(Self { user: user.to_owned(), replicas, skipped, modules })
     }
 
     /// After a failover, the old primary can return as a second one, with outdated locks.
@@ -154,7 +154,8 @@ impl RedisGroup {
         }
     }
 
-    /// Opens the primary first, because that ends the pause.
+    /// Opens the primary first, because that ends the pause. A Redis that cannot save must not prolong the pause, so that
+    /// is not checked first: at worst, a restart closes it again.
     pub(super) async fn open(&mut self, primary: &mut Connection) -> Result<(), Failure> {
         for redis in [&mut *primary].into_iter().chain(&mut self.replicas) {
             if LockUser::read(redis, &self.user).await?.is_some() {

@@ -136,7 +136,8 @@ impl Mover<'_> {
         are_known
     }
 
-    /// Closing the lock user stops nothing if the application still logs in as another user.
+    /// Closing the lock user stops nothing if the application still logs in as another user. Unlike
+    /// [`Self::check_writers`], this also finds an idle application, and works without `MONITOR`.
     pub(super) fn check_lock_user_is_in_use(&self, plan: &mut Plan) {
         let Copier { to: Side::Cluster, args, redis_clients, .. } = &self.copier else { return };
         let is_lock_user = |client: &&RedisClient| Some(client.field("user")) == args.lock_user.as_deref();

@@ -43,7 +43,7 @@ struct Mover<'a> {
     redis: PreparedRedis,
     /// The time that connecting took.
     setup: Duration,
-    /// For how long no client may write a lock on the closed Redis. `None` if that is not watched.
+    /// For how long no client may write a lock on the closed Redis. `None` if a rehearsal found no unknown writer.
     quiet_min: Option<Duration>,
 }
 
@@ -170,9 +170,9 @@ impl<'a> Mover<'a> {
             let others = replicas.into_iter().chain(known.iter().cloned()).collect();
             // A server that is down does no harm while Redis stays the owner.
             let stays_on_redis = *to == Side::Redis && found.owner == Some(Side::Redis);
+            let modules = SafeModules { names: found.details.modules.clone(), accepts_more: is_forced_prepare };
             let mut connected =
-                RedisGroup::connect(&mut copier.redis, user, others, args.force || stays_on_redis).await?;
-            connected.modules = SafeModules { names: found.details.modules.clone(), accepts_more: is_forced_prepare };
+                RedisGroup::connect(&mut copier.redis, user, others, args.force || stays_on_redis, modules).await?;
             // Closing is right for any server.
             if (*to, found.owner) != (Side::Cluster, Some(Side::Cluster)) {
                 connected.ensure_one_primary().await?;
@@ -180,8 +180,7 @@ impl<'a> Mover<'a> {
             redis.servers.extend(connected.replica_addresses().chain(known.into_iter().filter(|_| !is_forced_prepare)));
             group = Some(connected);
         }
-        let quiet_min = (*to == Side::Cluster).then_some(WATCH_TIME);
-        Ok(Self { copier, group, found, redis, setup: clock.now().since(start), quiet_min })
+        Ok(Self { copier, group, found, redis, setup: clock.now().since(start), quiet_min: Some(WATCH_TIME) })
     }
 
     /// Returns whether this command found a side closed.
@@ -220,21 +219,21 @@ impl<'a> Mover<'a> {
 
     /// Also watches Redis for lock clients that closing the lock user would not stop.
     async fn rehearse_move(&mut self) -> Result<Rehearsal, Failure> {
-        let monitor = self.start_monitor().await?;
+        let monitor = self.start_monitor(WATCH_TIME).await?;
         let (mut rehearsal, writers) = Monitor::during(monitor, Box::pin(self.rehearse())).await?;
         let are_known = self.check_writers(&mut rehearsal.plan, &writers).await;
         // Once Redis is closed, any writer is another user.
-        self.quiet_min = self.quiet_min.and(Some(QUIET_MIN)).filter(|_| !are_known);
+        self.quiet_min = (!are_known).then_some(QUIET_MIN);
         rehearsal.duration += self.quiet_min.unwrap_or_default();
         self.check_lock_user_is_in_use(&mut rehearsal.plan);
         Ok(rehearsal)
     }
 
-    async fn start_monitor(&mut self) -> Result<Option<Monitor>, Failure> {
-        let Some(duration_min) = self.quiet_min else { return Ok(None) };
-        let monitor = Monitor::start(&self.copier.redis.server, &self.copier.selection, duration_min).await?;
-        self.quiet_min = monitor.as_ref().and(self.quiet_min);
-        Ok(monitor)
+    async fn start_monitor(&self, duration_min: Duration) -> Result<Option<Monitor>, Failure> {
+        match self.copier.to {
+            Side::Cluster => Monitor::start(&self.copier.redis.server, &self.copier.selection, duration_min).await,
+            Side::Redis => Ok(None),
+        }
     }
 
     fn add_patterns(&mut self) {
@@ -285,7 +284,10 @@ impl<'a> Mover<'a> {
             Side::Redis => self.close_redis().await?,
             Side::Cluster => self.copier.store(from, true).await?,
         }
-        let monitor = if args.force { None } else { self.start_monitor().await? };
+        let monitor = match self.quiet_min {
+            Some(quiet_min) if !args.force => self.start_monitor(quiet_min).await?,
+            _ => None,
+        };
         let (plan, writers) = Monitor::during(monitor, Box::pin(self.copy(target))).await?;
         if let Some((address, key)) = writers.first_key_value() {
             let key = String::from_utf8_lossy(key);
