@@ -22,8 +22,6 @@ mod drivers;
 mod load;
 mod options;
 
-pub use drivers::etcd_client as etcd;
-
 use drivers::noop_server;
 use load::schedule::StopFlag;
 use load::{RunPlan, Workload, connection, report};

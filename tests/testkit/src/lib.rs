@@ -6,8 +6,8 @@
 //! - [`sim`] runs whole nodes on one thread, with a simulated network, disks and clocks.
 //! - [`chaos`] injects faults into real processes, on a schedule derived from a seed. [`disk`], [`corruption`] and
 //!   [`failpoints`] inject faults into a single node.
-//! - [`failover`] measures the outage after a leader failure, and [`heal`] measures recovery from a lost disk. Both
-//!   also support etcd. [`percentiles`] summarizes the measured durations.
+//! - [`failover`] measures the outage after a leader failure, and [`heal`] measures recovery from a lost disk.
+//!   [`percentiles`] summarizes the measured durations.
 //! - [`clients`] runs third-party clients of other systems.
 //! - [`seeded`] breaks one rule of the product at a time, to verify that the tests catch it.
 //! - [`evidence`] runs the tests that are too slow for every commit, in slices.
@@ -28,6 +28,7 @@ pub mod failover;
 pub mod failpoints;
 pub mod heal;
 pub mod history;
+mod load;
 pub mod percentiles;
 pub mod seeded;
 pub mod sim;

@@ -8,9 +8,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::chaos::fault::Capability;
-use leasehold_testkit::chaos::mutual_exclusion::ExclusionVerdict;
 use leasehold_testkit::chaos::resource;
-use leasehold_testkit::chaos::target::{LeaseholdTarget, Target as _};
+use leasehold_testkit::chaos::target::Target;
 use leasehold_testkit::checker::{CheckerInput, Invariant, check};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
 use leasehold_testkit::history::{History, Journal, Record, Response};
@@ -30,9 +29,9 @@ impl Drop for TestClientProcess {
 }
 
 impl TestClientProcess {
-    fn start(cluster: &Cluster, subcommand: &[&str], journal: &Path, first_worker: u32) -> Result<Self> {
+    fn start(cluster: &Cluster, journal: &Path, first_worker: u32) -> Result<Self> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_chaos"));
-        command.args(subcommand).args(["--endpoints", &cluster.endpoints().join(","), "--journal"]).arg(journal);
+        command.arg("client").args(["--endpoints", &cluster.endpoints().join(","), "--journal"]).arg(journal);
         command.args(["--first-worker", &first_worker.to_string(), "--workers", "4", "--locks", "3", "--seed", "7"]);
         Ok(Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?))
     }
@@ -88,10 +87,10 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;
     let dir = tempfile::tempdir()?;
     let (killed, graceful) = (dir.path().join("killed"), dir.path().join("orderly"));
-    let mut first = TestClientProcess::start(&cluster, &["leasehold-client"], &killed, 100)?;
+    let mut first = TestClientProcess::start(&cluster, &killed, 100)?;
     first.wait_for_line(reports_enough_grants)?;
     first.kill_during_request(&killed).await?;
-    let mut second = TestClientProcess::start(&cluster, &["leasehold-client"], &graceful, 200)?;
+    let mut second = TestClientProcess::start(&cluster, &graceful, 200)?;
     second.wait_for_line(reports_enough_grants)?;
     second.send_line("aim renewing")?;
     second.wait_for_line(|line| line == "phase renewing")?;
@@ -117,32 +116,11 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: it runs real client processes and kills one of them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn competing_clients_record_non_overlapping_holds() -> Result<()> {
-    let cluster = Cluster::start(ClusterOptions::default()).await?;
-    let dir = tempfile::tempdir()?;
-    let (one, other) = (dir.path().join("one"), dir.path().join("other"));
-    let subcommand = ["compete-client", "leasehold"];
-    let mut first = TestClientProcess::start(&cluster, &subcommand, &one, 100)?;
-    let mut second = TestClientProcess::start(&cluster, &subcommand, &other, 200)?;
-    first.wait_for_line(reports_enough_grants)?;
-    first.0.kill()?;
-    first.0.wait()?;
-    second.wait_for_line(reports_enough_grants)?;
-    second.send_line("stop")?;
-    second.wait_for_line(|line| line == "done")?;
-    let records = [Journal::read(&one)?, Journal::read(&other)?].concat();
-    let verdict = ExclusionVerdict::from_records(&records);
-    ensure!(verdict.passed() && verdict.grants as u64 >= 2 * GRANTS_MIN, "{verdict:?}");
-    Ok(())
-}
-
 /// If the `Failpoints` capability were detected wrongly, a chaos run would count injected disk faults that had no
 /// effect.
 #[test]
 fn default_binary_lacks_failpoints_capability() -> Result<()> {
-    let capabilities = LeaseholdTarget::new(leasehold_binary()?).capabilities();
+    let capabilities = Target::new(leasehold_binary()?).capabilities();
     ensure!(!capabilities.contains(&Capability::Failpoints), "{capabilities:?}");
     Ok(())
 }

@@ -1,23 +1,18 @@
-//! A minimal etcd client, with only the RPCs and fields that benchmarks and tests need.
+//! A minimal etcd client, with only the RPCs and fields that the benchmarks need.
 
 use std::path::Path;
-use std::time::Duration;
 
-use leasehold_platform::net::Dialer;
 use tonic::client::Grpc;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::Channel;
 use tonic_prost::ProstCodec;
-
-/// Connect timeout for lazy connections.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the command-line arguments for an etcd node with default settings.
 ///
 /// `client` and `peer` are the node's addresses, as `HOST:PORT`. `cluster` lists the peer URLs of all nodes, as
 /// `NAME=URL`.
 #[must_use]
-pub fn server_args(name: &str, data_dir: &Path, client: &str, peer: &str, cluster: &str) -> Vec<String> {
+pub(super) fn server_args(name: &str, data_dir: &Path, client: &str, peer: &str, cluster: &str) -> Vec<String> {
     let (client, peer) = (format!("http://{client}"), format!("http://{peer}"));
     [
         ("--name", name),
@@ -35,13 +30,9 @@ pub fn server_args(name: &str, data_dir: &Path, client: &str, peer: &str, cluste
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct ResponseHeader {
+pub(super) struct ResponseHeader {
     #[prost(uint64, tag = "2")]
-    pub member_id: u64,
-    #[prost(int64, tag = "3")]
-    pub revision: i64,
-    #[prost(uint64, tag = "4")]
-    pub raft_term: u64,
+    pub(super) member_id: u64,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -67,12 +58,6 @@ struct LeaseIdRequest {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct LeaseKeepAliveResponse {
-    #[prost(int64, tag = "3")]
-    ttl_s: i64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
 struct LockRequest {
     #[prost(bytes = "vec", tag = "1")]
     name: Vec<u8>,
@@ -81,12 +66,10 @@ struct LockRequest {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct LockResponse {
-    #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
+pub(super) struct LockResponse {
     /// The key that represents ownership of the lock.
     #[prost(bytes = "vec", tag = "2")]
-    pub key: Vec<u8>,
+    pub(super) key: Vec<u8>,
 }
 
 /// An unlock or delete request.
@@ -153,57 +136,25 @@ struct DeleteRangeResponse {
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct MemberAddRequest {
-    #[prost(string, repeated, tag = "1")]
-    peer_urls: Vec<String>,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct MemberRemoveRequest {
-    #[prost(uint64, tag = "1")]
-    id: u64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct HashKvRequest {
-    #[prost(int64, tag = "1")]
-    revision: i64,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
-struct HashKvResponse {
-    #[prost(uint32, tag = "2")]
-    hash: u32,
-}
-
-#[derive(Clone, PartialEq, prost::Message)]
 struct Empty {}
 
 #[derive(Clone, PartialEq, prost::Message)]
-pub struct StatusResponse {
+pub(super) struct StatusResponse {
     #[prost(message, optional, tag = "1")]
-    pub header: Option<ResponseHeader>,
+    pub(super) header: Option<ResponseHeader>,
     #[prost(uint64, tag = "4")]
-    pub leader: u64,
-    #[prost(uint64, tag = "7")]
-    pub applied_index: u64,
+    pub(super) leader: u64,
 }
 
 /// A client for one etcd node. Clones share the connection. Errors are human-readable messages.
 #[derive(Debug, Clone)]
-pub struct EtcdClient(Grpc<Channel>);
+pub(super) struct EtcdClient(Grpc<Channel>);
 
 impl EtcdClient {
     /// Creates a client on an existing channel.
     #[must_use]
-    pub fn new(channel: Channel) -> Self {
+    pub(super) fn new(channel: Channel) -> Self {
         Self(Grpc::new(channel))
-    }
-
-    /// Creates a client that connects on its first call.
-    pub fn connect_lazy(address: &str) -> Result<Self, String> {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| error.to_string())?;
-        Ok(Self::new(Dialer::tcp().connect_lazy(&endpoint.connect_timeout(CONNECT_TIMEOUT))))
     }
 
     async fn call<Q, A>(&mut self, path: &'static str, request: Q) -> Result<A, String>
@@ -217,19 +168,12 @@ impl EtcdClient {
         Ok(response.map_err(|status| status_message(&status))?.into_inner())
     }
 
-    pub async fn status(&mut self) -> Result<StatusResponse, String> {
+    pub(super) async fn status(&mut self) -> Result<StatusResponse, String> {
         self.call("/etcdserverpb.Maintenance/Status", Empty {}).await
     }
 
-    /// Returns the hash of all current keys and values.
-    pub async fn hash_kv(&mut self) -> Result<u32, String> {
-        let response: HashKvResponse =
-            self.call("/etcdserverpb.Maintenance/HashKV", HashKvRequest { revision: 0 }).await?;
-        Ok(response.hash)
-    }
-
     /// Grants a lease with a TTL of `ttl_s` seconds and returns its id.
-    pub async fn lease_grant(&mut self, ttl_s: i64) -> Result<i64, String> {
+    pub(super) async fn lease_grant(&mut self, ttl_s: i64) -> Result<i64, String> {
         let granted: LeaseGrantResponse =
             self.call("/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl_s }).await?;
         if !granted.error.is_empty() {
@@ -241,25 +185,13 @@ impl EtcdClient {
         Ok(granted.id)
     }
 
-    /// Renews a lease. Returns whether it is still alive.
-    pub async fn lease_keep_alive(&mut self, id: i64) -> Result<bool, String> {
-        self.0.ready().await.map_err(|error| error.to_string())?;
-        let codec = ProstCodec::<LeaseIdRequest, LeaseKeepAliveResponse>::default();
-        let path = PathAndQuery::from_static("/etcdserverpb.Lease/LeaseKeepAlive");
-        let requests = futures_util::stream::iter([LeaseIdRequest { id }]);
-        let responses = self.0.streaming(tonic::Request::new(requests), path, codec).await;
-        let response = responses.map_err(|status| status_message(&status))?.into_inner().message().await;
-        let response = response.map_err(|status| status_message(&status))?.ok_or("no response to a keep-alive")?;
-        Ok(response.ttl_s > 0)
-    }
-
     /// Revokes a lease, which deletes all keys attached to it.
-    pub async fn lease_revoke(&mut self, id: i64) -> Result<(), String> {
+    pub(super) async fn lease_revoke(&mut self, id: i64) -> Result<(), String> {
         self.call::<_, Empty>("/etcdserverpb.Lease/LeaseRevoke", LeaseIdRequest { id }).await.map(drop)
     }
 
     /// Creates the key unless it exists. Returns whether it was created.
-    pub async fn create_if_absent(&mut self, key: &str, lease: i64) -> Result<bool, String> {
+    pub(super) async fn create_if_absent(&mut self, key: &str, lease: i64) -> Result<bool, String> {
         let key = key.as_bytes().to_vec();
         let operand = Some(CompareOperand::CreateRevision(0));
         let compare = vec![Compare { result: 0, target: 1, key: key.clone(), operand }];
@@ -268,38 +200,20 @@ impl EtcdClient {
         Ok(response.succeeded)
     }
 
-    /// Writes `keys` in one transaction. By default, etcd allows up to 128 operations per transaction.
-    pub async fn put_all(&mut self, keys: &[String], lease: i64) -> Result<(), String> {
-        let put = |key: &String| PutRequest { key: key.as_bytes().to_vec(), value: Vec::new(), lease };
-        let success = keys.iter().map(|key| RequestOp { put: Some(put(key)) }).collect();
-        self.call::<_, TxnResponse>("/etcdserverpb.KV/Txn", TxnRequest { compare: Vec::new(), success }).await.map(drop)
-    }
-
-    /// Adds a member with the peer address `peer` (`HOST:PORT`).
-    pub async fn member_add(&mut self, peer: &str) -> Result<(), String> {
-        let request = MemberAddRequest { peer_urls: vec![format!("http://{peer}")] };
-        self.call::<_, Empty>("/etcdserverpb.Cluster/MemberAdd", request).await.map(drop)
-    }
-
-    /// Removes a member. `id` is the member id that the node reports.
-    pub async fn member_remove(&mut self, id: u64) -> Result<(), String> {
-        self.call::<_, Empty>("/etcdserverpb.Cluster/MemberRemove", MemberRemoveRequest { id }).await.map(drop)
-    }
-
     /// Deletes the key. Returns whether it existed.
-    pub async fn delete(&mut self, key: &str) -> Result<bool, String> {
+    pub(super) async fn delete(&mut self, key: &str) -> Result<bool, String> {
         let key = key.as_bytes().to_vec();
         let response: DeleteRangeResponse = self.call("/etcdserverpb.KV/DeleteRange", KeyRequest { key }).await?;
         Ok(response.deleted > 0)
     }
 
     /// Acquires a lock, waiting until it is available.
-    pub async fn lock(&mut self, name: &str, lease: i64) -> Result<LockResponse, String> {
+    pub(super) async fn lock(&mut self, name: &str, lease: i64) -> Result<LockResponse, String> {
         self.call("/v3lockpb.Lock/Lock", LockRequest { name: name.as_bytes().to_vec(), lease }).await
     }
 
     /// Releases the lock owned by `key`.
-    pub async fn unlock(&mut self, key: Vec<u8>) -> Result<(), String> {
+    pub(super) async fn unlock(&mut self, key: Vec<u8>) -> Result<(), String> {
         self.call::<_, Empty>("/v3lockpb.Lock/Unlock", KeyRequest { key }).await.map(drop)
     }
 }

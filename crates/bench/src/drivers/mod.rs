@@ -14,7 +14,7 @@ use crate::load::stats::Stats;
 mod client_state;
 pub(crate) mod disk;
 pub(crate) mod etcd;
-pub mod etcd_client;
+mod etcd_client;
 mod http;
 pub(crate) mod leasehold;
 pub(crate) mod leasehold_apis;

@@ -1,8 +1,7 @@
 //! Injects faults into real processes and checks the resulting histories and logs.
 //!
 //! `cargo run --release -p leasehold-testkit --bin chaos -- --seed S --minutes M` performs one run, and `-- --short
-//! --runs 20` performs many short ones. To compare with etcd, run both `-- --target etcd --seed S --minutes M` and `--
-//! --workload compete --seed S --minutes M`. See `leasehold_testkit::chaos`.
+//! --runs 20` performs many short ones. See `leasehold_testkit::chaos`.
 
 #![expect(clippy::print_stdout, reason = "a program that says where its report is")]
 
@@ -12,16 +11,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Parser, Subcommand};
 use leasehold_testkit::chaos::batch::{BatchOptions, BatchOutcome, check_coverage, run_batch};
 use leasehold_testkit::chaos::client::WorkloadKind;
 use leasehold_testkit::chaos::client_process::{self, ClientArgs};
-use leasehold_testkit::chaos::etcd::EtcdTarget;
 use leasehold_testkit::chaos::fault::{Capability, ChaosFault};
 use leasehold_testkit::chaos::principals::write_secret;
 use leasehold_testkit::chaos::run::{NODES_MAX, RunOptions, run};
-use leasehold_testkit::chaos::target::{LeaseholdTarget, Target, TargetName};
+use leasehold_testkit::chaos::target::Target;
 use leasehold_testkit::chaos::{Capabilities, Coverage, FaultPlan, net, print_progress, recheck_run};
 use leasehold_testkit::clock::{Moment, random_seed};
 use leasehold_testkit::cluster::leasehold_binary;
@@ -92,12 +90,9 @@ struct ChaosArgs {
     /// Number of contended locks
     #[arg(long, default_value_t = 8)]
     locks: u32,
-    /// System under test; use etcd (Debian: etcd-server) for comparison
-    #[arg(long, value_enum, default_value = "leasehold")]
-    target: TargetName,
-    /// Client workload (always compete for etcd). The compete workload uses only faults that every target supports
-    #[arg(long, value_enum)]
-    workload: Option<WorkloadKind>,
+    /// Client workload
+    #[arg(long, value_enum, default_value_t)]
+    workload: WorkloadKind,
     /// Keep all output even after a clean run
     #[arg(long)]
     keep: bool,
@@ -112,14 +107,7 @@ enum ChaosCommand {
     },
     /// Run as a client process of a chaos run
     #[command(hide = true)]
-    LeaseholdClient(ClientArgs),
-    /// Run as a client process with the compete workload, against any target
-    #[command(hide = true)]
-    CompeteClient {
-        target: TargetName,
-        #[command(flatten)]
-        client: ClientArgs,
-    },
+    Client(ClientArgs),
 }
 
 fn main() -> ExitCode {
@@ -141,11 +129,8 @@ fn dispatch(args: ChaosArgs) -> Result<bool> {
             println!("{report}");
             Ok(report.is_clean())
         }
-        Some(ChaosCommand::LeaseholdClient(client)) => {
+        Some(ChaosCommand::Client(client)) => {
             build_runtime()?.block_on(client_process::run_full_workload(client)).map(|()| true)
-        }
-        Some(ChaosCommand::CompeteClient { target, client }) => {
-            build_runtime()?.block_on(client_process::run_contention_workload(target, client)).map(|()| true)
         }
         None if args.runs.is_some() => run_short_batch(&args),
         None => run_single_seed(&args),
@@ -173,7 +158,7 @@ fn output_dir(args: &ChaosArgs, name: &str) -> PathBuf {
 
 fn run_single_seed(args: &ChaosArgs) -> Result<bool> {
     let seed = args.seed.unwrap_or_else(random_seed);
-    let binary = if args.target == TargetName::Etcd { PathBuf::from("etcd") } else { resolve_binary(args)? };
+    let binary = resolve_binary(args)?;
     let capabilities = Capabilities::probe();
     if capabilities.has(Capability::NetworkNamespaces) {
         net::remove_stale_namespaces()?;
@@ -190,13 +175,10 @@ fn run_single_seed(args: &ChaosArgs) -> Result<bool> {
         disk::remove_leftover_disks()?;
     }
     let options = build_run_options(args, seed)?;
-    let target: Arc<dyn Target> = match args.target {
-        TargetName::Leasehold if options.workload == WorkloadKind::Tokens => {
-            Arc::new(LeaseholdTarget::new(&binary).with_encryption(&write_secret(&options.dir)?)?)
-        }
-        TargetName::Leasehold => Arc::new(LeaseholdTarget::new(&binary)),
-        TargetName::Etcd => Arc::new(EtcdTarget::new()?),
-    };
+    let target = Arc::new(match options.workload {
+        WorkloadKind::Everything => Target::new(&binary),
+        WorkloadKind::Tokens => Target::new(&binary).with_encryption(&write_secret(&options.dir)?)?,
+    });
     let target_capabilities = target.capabilities();
     let outcome = build_runtime()?.block_on(run(target, capabilities.clone(), &options))?;
     outcome.coverage.save(&options.dir.join("coverage.json"))?;
@@ -241,7 +223,7 @@ fn build_run_options(args: &ChaosArgs, seed: u64) -> Result<RunOptions> {
         clients: args.clients,
         workers: args.workers,
         locks: args.locks,
-        workload: select_workload(args)?,
+        workload: args.workload,
         keep_output: args.keep,
         repro_command: repro_command(args, seed),
     })
@@ -250,16 +232,6 @@ fn build_run_options(args: &ChaosArgs, seed: u64) -> Result<RunOptions> {
 fn parse_env_var(assignment: &str) -> Result<(String, String)> {
     let (name, value) = assignment.split_once('=').with_context(|| format!("{assignment:?} is not NAME=VALUE"))?;
     Ok((name.to_owned(), value.to_owned()))
-}
-
-fn select_workload(args: &ChaosArgs) -> Result<WorkloadKind> {
-    match (args.target, args.workload) {
-        (TargetName::Leasehold, workload) => Ok(workload.unwrap_or_default()),
-        (TargetName::Etcd, None | Some(WorkloadKind::Compete)) => Ok(WorkloadKind::Compete),
-        (TargetName::Etcd, Some(WorkloadKind::Everything | WorkloadKind::Tokens)) => {
-            bail!("etcd cannot do everything: --workload compete")
-        }
-    }
 }
 
 fn size_flags(args: &ChaosArgs) -> [String; 4] {
@@ -278,13 +250,8 @@ fn repro_command(args: &ChaosArgs, seed: u64) -> String {
     for assignment in &args.node_env {
         command_line.push_str(&format!(" --node-env '{assignment}'"));
     }
-    if args.target == TargetName::Etcd {
-        command_line.push_str(" --target etcd");
-    }
-    match args.workload {
-        Some(WorkloadKind::Compete) => command_line.push_str(" --workload compete"),
-        Some(WorkloadKind::Tokens) => command_line.push_str(" --workload tokens"),
-        Some(WorkloadKind::Everything) | None => {}
+    if args.workload == WorkloadKind::Tokens {
+        command_line.push_str(" --workload tokens");
     }
     for word in size_flags(args) {
         command_line.push_str(&format!(" {word}"));
@@ -296,7 +263,7 @@ fn repro_command(args: &ChaosArgs, seed: u64) -> String {
 }
 
 fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
-    ensure!(args.target == TargetName::Leasehold && args.workload.is_none(), "--runs: one run at a time is compared");
+    ensure!(args.workload == WorkloadKind::Everything, "--runs supports only the default workload");
     let binary = resolve_binary(args)?;
     // Halve the seed so that the following seeds cannot overflow.
     let seed = args.seed.unwrap_or_else(|| random_seed() >> 1);
@@ -324,7 +291,7 @@ fn run_short_batch(args: &ChaosArgs) -> Result<bool> {
         }
     });
     let start = Moment::now();
-    let target_capabilities = LeaseholdTarget::new(&binary).capabilities();
+    let target_capabilities = Target::new(&binary).capabilities();
     let is_supported = supported_fault_filter(Capabilities::probe(), &target_capabilities);
     let outcome = run_batch(&options, &is_supported, || interrupted.load(Ordering::Relaxed))?;
     let covered = check_coverage(&outcome.coverage, is_supported) || !args.require_coverage;

@@ -50,10 +50,6 @@ impl Capabilities {
         self.available.remove(&capability);
     }
 
-    pub(super) fn remove_target_specific(&mut self) {
-        self.available.retain(|capability| !capability.is_target_specific());
-    }
-
     #[must_use]
     pub fn has(&self, capability: Capability) -> bool {
         self.available.contains(&capability)

@@ -40,8 +40,6 @@ pub struct ClientSettings {
     pub seed: u64,
     /// Directory for the history journals.
     pub dir: PathBuf,
-    /// The `chaos` subcommand, with its arguments, that runs the client.
-    pub subcommand_args: Vec<String>,
     /// See [`WorkloadOptions::sends_duplicates`](crate::workload::WorkloadOptions::sends_duplicates).
     pub sends_duplicates: bool,
     pub uses_access_tokens: bool,
@@ -56,19 +54,6 @@ pub enum WorkloadKind {
     Everything,
     /// Exercises all operations with access tokens required. One client loses access mid-run and then regains it.
     Tokens,
-    /// Contends for locks in the same way on every target, and checks mutual exclusion as seen by the clients.
-    Compete,
-}
-
-impl WorkloadKind {
-    /// Returns the `chaos` subcommand that runs this workload against `target`.
-    #[must_use]
-    pub fn client_subcommand(self, target: &str) -> Vec<String> {
-        match self {
-            Self::Everything | Self::Tokens => vec![format!("{target}-client")],
-            Self::Compete => vec!["compete-client".into(), target.into()],
-        }
-    }
 }
 
 /// A client process. Each restart begins a new incarnation.
@@ -138,7 +123,7 @@ impl ClientProcess {
         let mut argv = self.command_prefix.clone();
         argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
         argv.push(std::env::current_exe()?.display().to_string());
-        argv.extend(settings.subcommand_args.iter().cloned());
+        argv.push("client".to_owned());
         for (name, value) in [
             ("--endpoints", settings.endpoints.clone()),
             ("--journal", journal.display().to_string()),

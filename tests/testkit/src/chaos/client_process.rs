@@ -10,17 +10,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use leasehold_client::{CancellationToken, Client, ClientOptions};
-use leasehold_platform::net::Dialer;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::locker::{EtcdLocker, LeaseholdLocker, Locker};
 use super::observer::{JournalObserver, PhaseTracker, send_to_driver};
 use super::phase::Phase;
 use super::resource::{self, SharedResources};
-use super::target::TargetName;
-use super::{Contender, ContenderProfile};
 use crate::history::Journal;
 use crate::workload::{WorkloadOptions, is_raw_grpc_client, run_raw_grpc_client, run_worker, spread_over_nodes};
 
@@ -62,21 +58,6 @@ pub struct ClientArgs {
     pub token: Option<PathBuf>,
 }
 
-/// Returns the profile used to compare Leasehold with etcd. Locks are mostly held briefly, so that outages show up as
-/// gaps between grants.
-fn comparison_profile(locks: u32) -> ContenderProfile {
-    ContenderProfile {
-        lock_count: locks,
-        // The minimum TTL that etcd grants with its default timing, in whole seconds.
-        ttl: Duration::from_secs(2),
-        wait_timeout: Duration::from_secs(4),
-        skip_keep_alive_one_in: 0,
-        hold_time_max: Duration::from_millis(60),
-        long_hold: (Duration::from_secs(3), 10),
-        abandon_one_in: 20,
-    }
-}
-
 /// Exercises all Leasehold client operations until the driver requests a stop.
 pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
     let dir = args.journal.parent().unwrap_or(Path::new("."));
@@ -110,27 +91,6 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
         }
     })
     .await
-}
-
-/// Contends for locks, in the same way on every target, until the driver requests a stop.
-pub async fn run_contention_workload(target: TargetName, args: ClientArgs) -> Result<()> {
-    run_workers(&args, |number, observer, _, stop| {
-        let args = args.clone();
-        async move {
-            match target {
-                TargetName::Leasehold => run_contender::<LeaseholdLocker>(args, number, observer, stop).await,
-                TargetName::Etcd => run_contender::<EtcdLocker>(args, number, observer, stop).await,
-            }
-        }
-    })
-    .await
-}
-
-async fn run_contender<L: Locker>(args: ClientArgs, id: u32, observer: Arc<JournalObserver>, stop: CancellationToken) {
-    let dialer = Dialer::tcp();
-    if let Some(locker) = connect_with_retry(&stop, || L::connect(&args.endpoints, &dialer, id as usize)).await {
-        Contender::new(locker, id, comparison_profile(args.locks), args.seed, observer).run(stop).await;
-    }
 }
 
 /// Runs all workers of this process until the driver requests a stop.

@@ -108,14 +108,12 @@ pub enum Capability {
     PowerCuts,
     /// A binary built with failpoints.
     Failpoints,
-    /// A binary whose clock can be controlled by tests. etcd lacks this because Go's clock reads bypass libfaketime.
+    /// A binary whose clock can be controlled by tests.
     TestClock,
     /// A format level that an operator can raise.
     FormatLevels,
     /// Nodes that address each other by hostname, and DNS servers that can be replaced.
     Dns,
-    /// A node that detects a wiped data directory and rejoins automatically.
-    RejoinAfterWipe,
 }
 
 impl ChaosFault {
@@ -179,8 +177,8 @@ impl ChaosFault {
             | Self::PauseLong
             | Self::StarvedCpu
             | Self::ConnectionFlood
-            | Self::RollingRestart => &[],
-            Self::Wiped => &[Capability::RejoinAfterWipe],
+            | Self::RollingRestart
+            | Self::Wiped => &[],
             Self::LevelRaise => &[Capability::FormatLevels],
             Self::CutFromPeers
             | Self::Isolated
@@ -239,11 +237,10 @@ pub enum FaultScope {
 }
 
 impl Capability {
-    /// Returns whether the capability belongs to the target rather than the machine. Such capabilities are not used
-    /// when comparing targets.
+    /// Returns whether the capability belongs to the target rather than the machine.
     #[must_use]
     pub fn is_target_specific(self) -> bool {
-        matches!(self, Self::Failpoints | Self::TestClock | Self::FormatLevels | Self::Dns | Self::RejoinAfterWipe)
+        matches!(self, Self::Failpoints | Self::TestClock | Self::FormatLevels | Self::Dns)
     }
 
     /// Describes what is needed for this capability.
@@ -260,10 +257,9 @@ impl Capability {
             Self::ProcessLimits => "`prlimit`",
             Self::PowerCuts => "loop-mounted ext4 that can be shut down without a flush",
             Self::Failpoints => "a binary built with failpoints",
-            Self::TestClock => "a target whose clock can be set",
-            Self::FormatLevels => "a target with format levels",
-            Self::Dns => "a target whose nodes have names, and a name server with an IPv4 address",
-            Self::RejoinAfterWipe => "a target whose emptied nodes rejoin",
+            Self::TestClock => "a binary with --test-clock",
+            Self::FormatLevels => "a workload without access tokens",
+            Self::Dns => "a name server with an IPv4 address",
         }
     }
 }

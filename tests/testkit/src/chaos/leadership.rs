@@ -45,7 +45,7 @@ pub struct LeaderMonitor {
 impl LeaderMonitor {
     /// Starts polling all nodes.
     #[must_use]
-    pub fn start(target: &Arc<dyn Target>, nodes: &[NodeSpec]) -> Self {
+    pub fn start(target: &Arc<Target>, nodes: &[NodeSpec]) -> Self {
         let observations = Arc::<Mutex<LeaderObservations>>::default();
         let mut pollers = JoinSet::new();
         for node in nodes.iter().cloned() {

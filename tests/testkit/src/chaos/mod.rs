@@ -6,7 +6,7 @@
 //!   ([`Coverage`]).
 //! - A driver injects each fault ([`injection`]) when a lock enters the planned phase. All faults are healed at the
 //!   end.
-//! - [`target`] defines the system under test, [`etcd`] adds etcd for comparison, and [`client_process`] is the client.
+//! - [`target`] is the binary under test, and [`client_process`] is the client.
 //! - [`cpu_contention`] measures the CPU time used by unrelated processes. [`batch`] executes several runs
 //!   concurrently.
 //!
@@ -16,16 +16,12 @@ pub mod batch;
 pub mod capabilities;
 pub mod client;
 pub mod client_process;
-mod contender;
 pub mod coverage;
 pub mod cpu_contention;
 mod driver;
-pub mod etcd;
 pub mod fault;
 pub mod injection;
 pub mod leadership;
-pub mod locker;
-pub mod mutual_exclusion;
 pub mod net;
 pub mod node;
 mod observer;
@@ -43,7 +39,6 @@ pub mod testbed;
 mod verify;
 
 pub use capabilities::Capabilities;
-pub use contender::{Contender, ContenderProfile};
 pub use coverage::Coverage;
 pub use plan::FaultPlan;
 pub use verify::recheck_run;

@@ -68,7 +68,7 @@ impl NodeProcess {
         Self { spec, options, wrapper, log_path, child: None, log_start_offset: 0 }
     }
 
-    pub fn start(&mut self, target: &dyn Target) -> Result<()> {
+    pub fn start(&mut self, target: &Target) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs already", self.spec.id);
         let output = OpenOptions::new().create(true).append(true).open(&self.log_path)?;
         self.log_start_offset = output.metadata()?.len();

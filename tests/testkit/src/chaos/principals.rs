@@ -56,12 +56,7 @@ pub(super) fn client_auth_args(dir: &Path, client: u32) -> Vec<String> {
 
 impl ClientPrincipals {
     /// Grants access to every client, then makes the cluster require access tokens.
-    pub(super) async fn provision(
-        target: &dyn Target,
-        nodes: &[NodeSpec],
-        dir: &Path,
-        client_count: u32,
-    ) -> Result<Self> {
+    pub(super) async fn provision(target: &Target, nodes: &[NodeSpec], dir: &Path, client_count: u32) -> Result<Self> {
         let endpoints = nodes.iter().map(NodeSpec::client_address);
         let operator_options = ClientOptions { dialer: target.dialer(), ..ClientOptions::new(endpoints) };
         let principals = Self { operator_options, dir: dir.to_owned(), client_count };

@@ -11,7 +11,7 @@ use leasehold_client::ClientOptions;
 use super::cpu_contention::AdaptiveDeadline;
 use super::node::{clear_dir, copy_dir};
 use super::print_progress;
-use super::target::{NodeSpec, agreed_leader_and_term};
+use super::target::NodeSpec;
 use super::testbed::Testbed;
 use crate::token_audit::{TokenAudit, acquire_token};
 
@@ -137,7 +137,7 @@ impl DataRollbackScenario<'_> {
     /// Waits for all nodes to converge, and records a violation on timeout.
     async fn check_convergence(&mut self) -> Result<()> {
         let deadline = self.testbed.contention_monitor.deadline(RECOVERY_TIMEOUT);
-        while agreed_leader_and_term(&*self.testbed.target, &self.testbed.node_specs(), 0).await.is_none() {
+        while !self.testbed.target.has_converged(&self.testbed.node_specs()).await {
             self.restart_exited_nodes()?;
             if self.check_timeout(&deadline, "by all nodes that agree") {
                 break;

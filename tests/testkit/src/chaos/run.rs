@@ -77,7 +77,7 @@ pub struct ChaosOutcome {
 
 /// Performs a run. If network namespaces are used, the process must be in the driver's namespace. An interrupted run
 /// cleans up after itself.
-pub async fn run(target: Arc<dyn Target>, capabilities: Capabilities, options: &RunOptions) -> Result<ChaosOutcome> {
+pub async fn run(target: Arc<Target>, capabilities: Capabilities, options: &RunOptions) -> Result<ChaosOutcome> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
         biased;
@@ -88,7 +88,7 @@ pub async fn run(target: Arc<dyn Target>, capabilities: Capabilities, options: &
 }
 
 async fn run_to_completion(
-    target: Arc<dyn Target>,
+    target: Arc<Target>,
     mut capabilities: Capabilities,
     options: &RunOptions,
 ) -> Result<ChaosOutcome> {
@@ -114,8 +114,7 @@ async fn run_to_completion(
     let elapsed = started_at.elapsed();
     let mut verdict = verify::verify_run(&mut testbed, &plan_outcome, options).await?;
     verdict.violations.append(&mut plan_outcome.violations);
-    if options.workload == WorkloadKind::Everything && testbed.target.capabilities().contains(&Capability::FormatLevels)
-    {
+    if options.workload == WorkloadKind::Everything {
         let moves_clocks = |fault| matches!(fault, ChaosFault::WallClock | ChaosFault::WallStrobe);
         let wall_clocks_were_correct = !plan_outcome.faults.iter().any(|fault| moves_clocks(fault.step.fault));
         verdict.violations.append(&mut run_rollback_scenario(&mut testbed, wall_clocks_were_correct).await?);
@@ -165,14 +164,10 @@ pub(super) struct ReportInput<'a> {
 }
 
 /// Determines the supported faults, reports the unsupported ones and generates the plan.
-fn prepare_plan(target: &Arc<dyn Target>, capabilities: &mut Capabilities, options: &RunOptions) -> Result<FaultPlan> {
+fn prepare_plan(target: &Arc<Target>, capabilities: &mut Capabilities, options: &RunOptions) -> Result<FaultPlan> {
     target.capabilities().into_iter().for_each(|capability| capabilities.add(capability));
     if disk::check_disk_support().is_ok() {
         capabilities.add(Capability::PowerCuts);
-    }
-    if options.workload == WorkloadKind::Compete {
-        // Targets that are compared must face the same faults.
-        capabilities.remove_target_specific();
     }
     if options.workload == WorkloadKind::Tokens {
         // Older format levels do not support access tokens.

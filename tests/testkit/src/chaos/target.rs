@@ -1,11 +1,9 @@
-//! The system under test. The `Target` trait allows other lock services to be tested under the same faults.
+//! The binary under test: how its nodes are started and queried.
 
-use std::collections::BTreeMap;
-use std::fmt;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::pin::Pin;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, Stdio};
 
 use anyhow::Result;
 use leasehold_client::ClientOptions;
@@ -17,8 +15,6 @@ use super::net::can_redirect_dns;
 use crate::checker::FinalNodeState;
 use crate::cluster::{StatusClient, dialer_from_secret, dump_raft_log};
 use crate::dump::NodeLog;
-
-pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// A node's addresses and directories.
 #[derive(Debug, Clone)]
@@ -35,7 +31,7 @@ pub struct NodeSpec {
     pub data_dir: PathBuf,
     /// Comma-separated `id=address:port` peer addresses of all nodes.
     pub peers: String,
-    /// The run's output directory, in which a target may create files.
+    /// The run's output directory.
     pub run_dir: PathBuf,
 }
 
@@ -64,115 +60,24 @@ pub struct NodeStatus {
 /// How much of its Raft log a node retains.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum LogRetention {
-    /// The target's default.
-    #[default]
-    Default,
     /// Retains the log until the node compacts it by size.
+    #[default]
     Full,
     /// Takes frequent snapshots and retains very few entries.
     Short,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct ElectionTiming {
-    /// Interval between heartbeats.
-    pub heartbeat_ms: u64,
-    /// Minimum and maximum election timeout. A target with a single timeout setting uses the minimum.
-    pub election_timeout_ms: (u64, u64),
-}
-
-impl fmt::Display for ElectionTiming {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { heartbeat_ms, election_timeout_ms: (election_min, election_max) } = self;
-        write!(f, "heartbeat {heartbeat_ms} ms, election {election_min} to {election_max} ms")
-    }
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct StartOptions {
     /// The highest format level that the node supports.
     pub level_max: Option<u32>,
-    /// The file that controls the node's test clock, if the target has one.
+    /// The file that controls the node's test clock, if the binary has one.
     pub clock_file: Option<PathBuf>,
     pub log_retention: LogRetention,
-    /// Overrides the target's default timing.
-    pub timing: Option<ElectionTiming>,
-    /// Whether the node joins an existing cluster. Some targets need a flag for this.
-    pub join_existing: bool,
-}
-
-/// The available targets.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum TargetName {
-    /// Leasehold.
-    Leasehold,
-    /// The locally installed etcd, for comparison.
-    Etcd,
-}
-
-/// A clustered lock service under test.
-pub trait Target: fmt::Debug + Send + Sync {
-    /// Returns the identifier that is passed to client processes.
-    fn name(&self) -> &'static str;
-    fn display_name(&self) -> String;
-    /// Returns the fault injection capabilities that this target provides.
-    fn capabilities(&self) -> Vec<Capability>;
-    /// Returns the command line that starts a node.
-    fn node_command(&self, spec: &NodeSpec, options: &StartOptions) -> Result<Vec<String>>;
-    /// Returns the dialer that clients use to connect to the nodes.
-    fn dialer(&self) -> Dialer {
-        Dialer::tcp()
-    }
-    /// Returns the node's status, or `None` if it does not respond.
-    fn status<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, Option<NodeStatus>>;
-    /// Returns whether a node that was started with an empty data directory has rejoined the cluster.
-    fn has_joined<'a>(&'a self, _node: &'a NodeSpec) -> BoxFuture<'a, bool> {
-        Box::pin(async { false })
-    }
-    /// Performs the operator steps required before a node is restarted with an empty data directory. The other nodes
-    /// must be running.
-    fn prepare_rejoin<'a>(&'a self, _node: &'a NodeSpec, _others: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>> {
-        Box::pin(async { Ok(()) })
-    }
-    /// Returns whether the cluster would remain available if any one node failed.
-    fn tolerates_node_failure<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, bool>;
-    /// Raises the cluster's format level. All nodes must support the new level.
-    fn raise_level<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>>;
-    /// Returns whether `status` indicates a graceful shutdown after SIGTERM.
-    fn is_clean_exit(&self, status: ExitStatus) -> bool {
-        status.success()
-    }
-    /// Returns the final state that each running node reports. Fields that are derived from the logs are left unset.
-    fn final_states<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, BTreeMap<u64, FinalNodeState>> {
-        Box::pin(async move {
-            let mut states = BTreeMap::new();
-            for node in nodes {
-                let leader = self.status(node).await.and_then(|status| status.leader);
-                states.insert(node.id, FinalNodeState { leader, ..FinalNodeState::default() });
-            }
-            states
-        })
-    }
-    /// Reads the Raft logs of the stopped nodes. The result is empty for a target whose logs cannot be read.
-    fn read_logs(&self, nodes: &[NodeSpec]) -> Result<Vec<NodeLog>>;
-}
-
-/// Returns the leader and term if all nodes report the same leader and their applied indexes differ by at most
-/// `lag_max`.
-pub async fn agreed_leader_and_term(target: &dyn Target, nodes: &[NodeSpec], lag_max: u64) -> Option<(u64, u64)> {
-    let mut statuses = Vec::new();
-    for node in nodes {
-        statuses.push(target.status(node).await?);
-    }
-    let leader = statuses.first()?.leader?;
-    let applied = || statuses.iter().map(|status| status.applied_index);
-    let agreed =
-        statuses.iter().all(|status| status.leader == Some(leader)) && applied().max()? - applied().min()? <= lag_max;
-    agreed.then_some((leader, statuses.iter().map(|status| status.term).max()?))
 }
 
 #[derive(Debug)]
-pub struct LeaseholdTarget {
+pub struct Target {
     binary: PathBuf,
     has_test_clock: bool,
     has_failpoints: bool,
@@ -180,7 +85,7 @@ pub struct LeaseholdTarget {
     encryption: Option<(PathBuf, Dialer)>,
 }
 
-impl LeaseholdTarget {
+impl Target {
     /// Creates a target for `binary` and detects its test features.
     #[must_use]
     pub fn new(binary: &Path) -> Self {
@@ -200,17 +105,10 @@ impl LeaseholdTarget {
     }
 
     fn write_config(spec: &NodeSpec, options: &StartOptions) -> Result<PathBuf> {
-        let mut tuning = String::from("[tuning]\n");
-        tuning.push_str(match options.log_retention {
-            LogRetention::Default => "",
-            LogRetention::Full => "snapshot-entries = 2000\nkeep-entries = 100000000\n",
-            LogRetention::Short => "snapshot-entries = 200\nkeep-entries = 50\n",
-        });
-        if let Some(ElectionTiming { heartbeat_ms, election_timeout_ms: (election_min, election_max) }) = options.timing
-        {
-            let times = [("heartbeat", heartbeat_ms), ("election-min", election_min), ("election-max", election_max)];
-            tuning.extend(times.map(|(name, ms)| format!("{name} = \"{ms}ms\"\n")));
-        }
+        let tuning = match options.log_retention {
+            LogRetention::Full => "[tuning]\nsnapshot-entries = 2000\nkeep-entries = 100000000\n",
+            LogRetention::Short => "[tuning]\nsnapshot-entries = 200\nkeep-entries = 50\n",
+        };
         let path = spec.run_dir.join(format!("leasehold-{}.toml", spec.id));
         fs::write(&path, tuning)?;
         Ok(path)
@@ -219,33 +117,27 @@ impl LeaseholdTarget {
     async fn fetch_status(&self, node: &NodeSpec) -> Option<StatusResponse> {
         StatusClient::fetch_with_dialer(&self.dialer(), &node.client_address()).await
     }
-}
 
-impl Target for LeaseholdTarget {
-    fn name(&self) -> &'static str {
-        "leasehold"
-    }
-
-    fn display_name(&self) -> String {
+    pub(super) fn display_name(&self) -> String {
         if self.encryption.is_some() { "Leasehold, encrypted" } else { "Leasehold" }.into()
     }
 
-    fn dialer(&self) -> Dialer {
+    pub(super) fn dialer(&self) -> Dialer {
         self.encryption.as_ref().map_or_else(Dialer::tcp, |(_, dialer)| dialer.clone())
     }
 
-    fn capabilities(&self) -> Vec<Capability> {
+    #[must_use]
+    pub fn capabilities(&self) -> Vec<Capability> {
         let has = [
             (Capability::TestClock, self.has_test_clock),
             (Capability::Failpoints, self.has_failpoints),
             (Capability::FormatLevels, true),
             (Capability::Dns, can_redirect_dns()),
-            (Capability::RejoinAfterWipe, true),
         ];
         has.into_iter().filter(|(_, has)| *has).map(|(capability, _)| capability).collect()
     }
 
-    fn node_command(&self, spec: &NodeSpec, options: &StartOptions) -> Result<Vec<String>> {
+    pub(super) fn node_command(&self, spec: &NodeSpec, options: &StartOptions) -> Result<Vec<String>> {
         let mut argv: Vec<String> = vec![self.binary.display().to_string(), "serve".into()];
         argv.extend(["--config".into(), Self::write_config(spec, options)?.display().to_string()]);
         argv.extend(["--node-id".into(), spec.id.to_string()]);
@@ -267,44 +159,51 @@ impl Target for LeaseholdTarget {
         Ok(argv)
     }
 
-    fn status<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, Option<NodeStatus>> {
-        Box::pin(async move {
-            let status = self.fetch_status(node).await?;
-            let applied_index = StatusClient::applied_index(&status, node.id).unwrap_or(0);
-            Some(NodeStatus { term: status.term, leader: status.leader, applied_index })
-        })
+    /// Returns `None` if the node does not respond.
+    pub(super) async fn status(&self, node: &NodeSpec) -> Option<NodeStatus> {
+        let status = self.fetch_status(node).await?;
+        let applied_index = StatusClient::applied_index(&status, node.id).unwrap_or(0);
+        Some(NodeStatus { term: status.term, leader: status.leader, applied_index })
     }
 
-    fn has_joined<'a>(&'a self, node: &'a NodeSpec) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            let Some(status) = self.fetch_status(node).await else { return false };
-            let local = status.nodes.iter().find(|state| state.id == node.id);
-            let is_caught_up = local.is_some_and(|local| local.catching_up.is_none());
-            status.leader.is_some() && status.trouble.is_empty() && is_caught_up
-        })
+    /// Returns whether a node that was started with an empty data directory has rejoined the cluster.
+    pub(super) async fn has_joined(&self, node: &NodeSpec) -> bool {
+        let Some(status) = self.fetch_status(node).await else { return false };
+        let local = status.nodes.iter().find(|state| state.id == node.id);
+        let is_caught_up = local.is_some_and(|local| local.catching_up.is_none());
+        status.leader.is_some() && status.trouble.is_empty() && is_caught_up
     }
 
-    fn tolerates_node_failure<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            for node in nodes {
-                // Trust only the leader: a node that has just started may report a stale membership.
-                if let Some(status) = self.fetch_status(node).await
-                    && status.leader == Some(node.id)
-                {
-                    return status.failures_tolerated.is_some_and(|failures| failures > 0);
-                }
-            }
-            false
-        })
+    /// Returns whether all nodes report the same leader and the same applied index.
+    pub(super) async fn has_converged(&self, nodes: &[NodeSpec]) -> bool {
+        let mut states = BTreeSet::new();
+        for node in nodes {
+            let Some(NodeStatus { leader: Some(leader), applied_index, .. }) = self.status(node).await else {
+                return false;
+            };
+            states.insert((leader, applied_index));
+        }
+        states.len() == 1
     }
 
-    fn raise_level<'a>(&'a self, nodes: &'a [NodeSpec]) -> BoxFuture<'a, Result<()>> {
+    pub(super) async fn raise_level(&self, nodes: &[NodeSpec]) -> Result<()> {
         let endpoints = nodes.iter().map(NodeSpec::client_address);
         let options = ClientOptions { dialer: self.dialer(), ..ClientOptions::new(endpoints) };
-        Box::pin(async move { Ok(leasehold_client::raise_level(&options, None).await.map(drop)?) })
+        Ok(leasehold_client::raise_level(&options, None).await.map(drop)?)
     }
 
-    fn read_logs(&self, nodes: &[NodeSpec]) -> Result<Vec<NodeLog>> {
+    /// Returns the final state that each running node reports. Fields that are derived from the logs are left unset.
+    pub(super) async fn final_states(&self, nodes: &[NodeSpec]) -> BTreeMap<u64, FinalNodeState> {
+        let mut states = BTreeMap::new();
+        for node in nodes {
+            let leader = self.status(node).await.and_then(|status| status.leader);
+            states.insert(node.id, FinalNodeState { leader, ..FinalNodeState::default() });
+        }
+        states
+    }
+
+    /// Reads the Raft logs of the stopped nodes.
+    pub(super) fn read_logs(&self, nodes: &[NodeSpec]) -> Result<Vec<NodeLog>> {
         let mut logs = Vec::new();
         for node in nodes {
             let path = node.run_dir.join(format!("node-{}.dump", node.id));

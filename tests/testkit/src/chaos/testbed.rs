@@ -23,7 +23,7 @@ use super::node::{LaunchWrapper, NodeProcess};
 use super::plan::FaultPlan;
 use super::principals::ClientPrincipals;
 use super::run::RunOptions;
-use super::target::{LogRetention, NodeSpec, StartOptions, Target, agreed_leader_and_term};
+use super::target::{LogRetention, NodeSpec, StartOptions, Target};
 use crate::cluster::free_port;
 use crate::disk::Disk;
 
@@ -56,7 +56,7 @@ pub struct Testbed {
     /// Keeps the entries that the nodes compact, because several checks replay the log from its start.
     pub(super) log_archive: LogArchive,
     pub network: ChaosNetwork,
-    pub target: Arc<dyn Target>,
+    pub target: Arc<Target>,
     pub capabilities: Capabilities,
     pub contention_monitor: ContentionMonitor,
     /// Receives an event when a lock enters the watched phase.
@@ -66,7 +66,7 @@ pub struct Testbed {
 impl Testbed {
     /// Starts the nodes, waits for a leader, starts the clients, and waits for their first grants.
     pub async fn start(
-        target: Arc<dyn Target>,
+        target: Arc<Target>,
         capabilities: Capabilities,
         settings: &RunOptions,
         plan: &FaultPlan,
@@ -100,7 +100,6 @@ impl Testbed {
             locks: settings.locks,
             seed: settings.seed,
             dir: settings.dir.clone(),
-            subcommand_args: settings.workload.client_subcommand(target.name()),
             sends_duplicates: !plan.start_at_first_level,
             uses_access_tokens: settings.workload == WorkloadKind::Tokens,
         };
@@ -131,12 +130,12 @@ impl Testbed {
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
         let formed = testbed.wait_for_convergence(&deadline).await;
         ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
-        if settings.workload != WorkloadKind::Compete && !plan.start_at_first_level {
-            track_contended_locks(&*testbed.target, &specs).await?;
+        if !plan.start_at_first_level {
+            track_contended_locks(&testbed.target, &specs).await?;
         }
         if settings.workload == WorkloadKind::Tokens {
             let (dir, clients) = (&settings.dir, settings.clients);
-            testbed.principals = Some(ClientPrincipals::provision(&*testbed.target, &specs, dir, clients).await?);
+            testbed.principals = Some(ClientPrincipals::provision(&testbed.target, &specs, dir, clients).await?);
         }
         testbed.clients.iter_mut().try_for_each(ClientProcess::start)?;
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
@@ -171,7 +170,7 @@ impl Testbed {
 
     pub fn start_node(&mut self, id: u64) -> Result<()> {
         let target = self.target.clone();
-        self.node(id).start(&*target)
+        self.node(id).start(&target)
     }
 
     #[must_use]
@@ -209,7 +208,7 @@ impl Testbed {
     /// Waits until all nodes report the same leader and applied index. Returns `false` on timeout.
     pub async fn wait_for_convergence(&mut self, deadline: &AdaptiveDeadline) -> bool {
         let specs = self.node_specs();
-        while agreed_leader_and_term(&*self.target, &specs, 0).await.is_none() {
+        while !self.target.has_converged(&specs).await {
             if deadline.has_expired() {
                 return false;
             }
@@ -332,7 +331,7 @@ fn build_node(
 }
 
 /// Makes lock histories and the replicated wall clock part of the state that the nodes must agree on.
-async fn track_contended_locks(target: &dyn Target, nodes: &[NodeSpec]) -> Result<()> {
+async fn track_contended_locks(target: &Target, nodes: &[NodeSpec]) -> Result<()> {
     let endpoints = nodes.iter().map(NodeSpec::client_address);
     let options = ClientOptions { dialer: target.dialer(), ..ClientOptions::new(endpoints) };
     let pattern = TrackedPattern { namespace: "default".into(), pattern: "lock-*".into(), ..TrackedPattern::default() };

@@ -8,12 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 
-use super::client::{ClientProcess, WorkloadKind};
+use super::client::ClientProcess;
 use super::coverage::{Coverage, CoverageCell};
 use super::cpu_contention::AdaptiveDeadline;
 use super::driver::{CompletedFault, LOG_TAIL_LINES, PlanOutcome};
 use super::injection::Victim;
-use super::mutual_exclusion::ExclusionVerdict;
 use super::node::clear_dir;
 use super::panics::find_unhandled_panics;
 use super::phase::{Phase, PhaseTimeline};
@@ -54,8 +53,6 @@ pub(super) struct ChaosVerdict {
     pub(super) violations: Vec<String>,
     /// Number of updates lost by resources that do not check fencing tokens. Locks alone do not prevent such losses.
     pub(super) unfenced_lost_updates: usize,
-    /// The result of the client-side mutual exclusion check. Only set for `WorkloadKind::Compete`.
-    pub(super) mutual_exclusion: Option<ExclusionVerdict>,
     /// Time from healing the last fault until all nodes converged.
     pub(super) time_to_converge: Option<Duration>,
     pub(super) time_to_new_grants: Option<Duration>,
@@ -104,8 +101,8 @@ pub(super) async fn verify_run(
     let notification_slack = Duration::from_millis(TimingBounds::default().notification_slack_ms);
     let (expiry_slack_ms, notification_slack_ms) = (scaled_ms(EXPIRY_SLACK), scaled_ms(notification_slack));
     let bounds = TimingBounds { expiry_slack_ms, notification_slack_ms, ..TimingBounds::default() };
-    let mut checker_input = CheckerInput { history, node_logs: nodes, bounds };
-    let (mut report, mutual_exclusion) = check_workload(options.workload, &mut checker_input);
+    let checker_input = CheckerInput { history, node_logs: nodes, bounds };
+    let mut report = check(&checker_input);
     check_progress(&recovery, &mut report);
     let resources = resource::replay_log(&resource::log_path(&options.dir))?;
     let mut unfenced_lost_updates = 0;
@@ -113,17 +110,12 @@ pub(super) async fn verify_run(
         check_fencing(lock, &pair.fenced, &mut report);
         unfenced_lost_updates += pair.unfenced.lost_updates();
     }
-    if let Some(mutual_exclusion) = mutual_exclusion.as_ref().filter(|mutual_exclusion| !mutual_exclusion.passed()) {
-        violations.push(mutual_exclusion.to_string());
-        violations.extend(mutual_exclusion.examples.iter().cloned());
-    }
     Ok(ChaosVerdict {
         checker_input,
         report,
         violations,
         time_to_converge: has_converged.then(|| converged_at.duration_since(deadline.started_at())),
         time_to_new_grants,
-        mutual_exclusion,
         unfenced_lost_updates,
     })
 }
@@ -154,18 +146,6 @@ pub fn recheck_run(dir: &Path) -> Result<Report> {
     let history = History { records: read_journals(dir)?, faults: vec![unknown] };
     ensure!(!history.records.is_empty(), "{}: there is no journal of a client", dir.display());
     Ok(check(&CheckerInput { history, node_logs, bounds: TimingBounds::default() }))
-}
-
-/// Runs the checker. For `WorkloadKind::Compete`, the checker sees only the logs, and the history goes through the
-/// target-independent mutual exclusion check.
-fn check_workload(workload: WorkloadKind, input: &mut CheckerInput) -> (Report, Option<ExclusionVerdict>) {
-    if workload != WorkloadKind::Compete {
-        return (check(input), None);
-    }
-    let history = std::mem::take(&mut input.history);
-    let report = check(input);
-    input.history = history;
-    (report, Some(ExclusionVerdict::from_records(&input.history.records)))
 }
 
 /// Waits for the nodes to converge. Returns whether they did, and the final state that each one reports.

@@ -241,6 +241,11 @@ impl Cluster {
         self.nodes.values().map(Node::client_address).collect()
     }
 
+    #[must_use]
+    pub fn dialer(&self) -> Dialer {
+        self.dialer.clone()
+    }
+
     /// Returns the directory that contains all of the cluster's files.
     #[must_use]
     pub fn dir(&self) -> PathBuf {

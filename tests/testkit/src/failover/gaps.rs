@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
-use super::load::FailoverLoad;
-use super::{FailoverStages, TargetCluster};
-use crate::chaos::locker::Locker;
+use super::{FailoverStages, LOAD_PROFILE, current_term};
 use crate::clock::Moment;
+use crate::cluster::Cluster;
+use crate::load::Load;
 use crate::percentiles::Percentiles;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +53,7 @@ impl FailoverReport {
             text += &line("  until the next grant", &grant);
         }
         let Self { election_count, rounds, failed_calls, .. } = self;
-        text + &format!("  elections {election_count} for {rounds} ends; attempts that failed {failed_calls}\n")
+        text + &format!("  {election_count} elections after {rounds} faults; {failed_calls} calls failed\n")
     }
 
     #[must_use]
@@ -66,24 +66,24 @@ impl FailoverReport {
 }
 
 /// Injects `fault` into the leader `rounds` times while `clients` clients generate load.
-pub async fn measure_failovers<L: Locker>(
-    cluster: &mut TargetCluster,
+pub async fn measure_failovers(
+    cluster: &mut Cluster,
     fault: LeaderFault,
     rounds: u64,
     clients: usize,
 ) -> Result<FailoverReport> {
-    let load = FailoverLoad::start::<L>(cluster, clients).await?;
-    let first_term = cluster.term().await?;
+    let load = Load::start(cluster, clients, LOAD_PROFILE).await?;
+    let first_term = current_term(cluster).await?;
     let (mut service, mut client, mut stages) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..rounds {
-        let leader = cluster.wait_for_leader().await?;
+        let leader = cluster.wait_until_caught_up().await?;
         load.wait_until_all_served("all clients are served").await?;
         load.take_grant_times();
-        let at = Moment::now();
+        let (at, node) = (Moment::now(), cluster.node_mut(leader));
         match fault {
-            LeaderFault::Kill => cluster.kill(leader)?,
-            LeaderFault::Freeze => cluster.set_frozen(leader, true)?,
-            LeaderFault::Restart => cluster.restart(leader).await?,
+            LeaderFault::Kill => node.kill()?,
+            LeaderFault::Freeze => node.pause()?,
+            LeaderFault::Restart => node.terminate().and_then(|()| node.start())?,
         }
         // Wait twice, because the first grant may be the response to a request that was in flight when the leader
         // failed.
@@ -92,8 +92,8 @@ pub async fn measure_failovers<L: Locker>(
         }
         let grants = load.take_grant_times();
         match fault {
-            LeaderFault::Kill => cluster.start_node(leader)?,
-            LeaderFault::Freeze => cluster.set_frozen(leader, false)?,
+            LeaderFault::Kill => node.start()?,
+            LeaderFault::Freeze => node.resume(),
             LeaderFault::Restart => {}
         }
         let mut all: Vec<Moment> = grants.iter().flatten().copied().collect();
@@ -101,12 +101,12 @@ pub async fn measure_failovers<L: Locker>(
         let (gap, next) = longest_gap(&all);
         service.push(gap);
         client.extend(grants.iter().map(|grants| longest_gap(grants).0));
-        stages.extend(cluster.failover_stages(leader, at).map(|stages| (stages, next.duration_since(at))));
+        let survivors = cluster.ids().into_iter().filter(|id| *id != leader);
+        let logs: Vec<_> = survivors.map(|id| (id, cluster.node(id).log_text())).collect();
+        stages.extend(FailoverStages::from_logs(&logs, at).map(|stages| (stages, next.duration_since(at))));
     }
-    cluster.wait_for_leader().await?;
-    let election_count = cluster.term().await? - first_term;
-    let failed_calls = load.failed_calls();
-    load.finish().await;
+    let election_count = current_term(cluster).await? - first_term;
+    let failed_calls = load.finish().await.failed_calls;
     let service_gaps = Percentiles::new(service);
     Ok(FailoverReport {
         service_gaps,

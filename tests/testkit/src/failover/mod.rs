@@ -1,15 +1,24 @@
-//! Measures how long a lock service is unavailable after its leader fails, using the same load and faults for Leasehold
-//! and etcd.
+//! Measures how long the cluster is unavailable after its leader fails.
 //!
-//! A [`TargetCluster`] consists of three nodes of a [`Target`](crate::chaos::target::Target). [`gaps`] kills leaders
-//! under a steady load. [`spurious_elections`] counts elections that occur without a fault. Mutual exclusion under
-//! faults is checked separately, by `chaos --workload compete`.
+//! [`gaps`] kills leaders under a steady load. [`spurious_elections`] counts elections that occur without a fault.
 
-mod cluster;
 pub mod gaps;
-mod load;
 pub mod spurious_elections;
 mod stages;
 
-pub use cluster::TargetCluster;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use crate::cluster::Cluster;
+use crate::load::LoadProfile;
 pub use stages::FailoverStages;
+
+const LOAD_PROFILE: LoadProfile =
+    LoadProfile { ttl: Duration::from_secs(10), call_timeout: Duration::from_secs(1), renews: false };
+
+/// Returns the current term, which increases with every election.
+async fn current_term(cluster: &Cluster) -> Result<u64> {
+    let leader = cluster.wait_until_caught_up().await?;
+    Ok(cluster.status(leader).await.context("the leader does not respond")?.term)
+}

@@ -7,11 +7,11 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
-use super::TargetCluster;
-use super::load::FailoverLoad;
-use crate::chaos::locker::Locker;
+use super::{LOAD_PROFILE, current_term};
 use crate::clock::Moment;
+use crate::cluster::Cluster;
 use crate::cpu::CpuTicks;
+use crate::load::Load;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -31,7 +31,7 @@ impl SpuriousElectionReport {
         let Self { elapsed, elections, grants, failed_calls, cpu_utilization } = self;
         let cpu_utilization = 100.0 * cpu_utilization;
         format!(
-            "  {elections} elections in {elapsed:.0?} without a fault, cores busy for {cpu_utilization:.0} % of it; {grants} grants, {failed_calls} attempts \
+            "  {elections} elections in {elapsed:.0?} without a fault, cores busy for {cpu_utilization:.0} % of it; {grants} grants, {failed_calls} calls \
              failed\n"
         )
     }
@@ -46,16 +46,16 @@ impl SpuriousElectionReport {
 }
 
 /// Counts elections for `duration`, while `clients` clients generate load and `burners` threads consume CPU.
-pub async fn measure_elections<L: Locker>(
-    cluster: &TargetCluster,
+pub async fn measure_elections(
+    cluster: &Cluster,
     duration: Duration,
     clients: usize,
     burners: usize,
 ) -> Result<SpuriousElectionReport> {
     let stop = Arc::new(AtomicBool::new(false));
     let burner_threads: Vec<_> = (0..burners).map(|_| spawn_cpu_burner(stop.clone())).collect();
-    let load = FailoverLoad::start::<L>(cluster, clients).await?;
-    let first_term = cluster.term().await?;
+    let load = Load::start(cluster, clients, LOAD_PROFILE).await?;
+    let first_term = current_term(cluster).await?;
     let (begin, before) = (Moment::now(), CpuTicks::now()?);
     let mut grants = 0;
     while begin.elapsed() < duration {
@@ -63,10 +63,9 @@ pub async fn measure_elections<L: Locker>(
         grants += load.take_grant_times().iter().map(|grants| grants.len().saturating_sub(1) as u64).sum::<u64>();
     }
     let (elapsed, cpu_utilization) = (begin.elapsed(), CpuTicks::now()?.utilization_since(before));
-    let elections = cluster.term().await? - first_term;
-    let failed_calls = load.failed_calls();
+    let elections = current_term(cluster).await? - first_term;
     stop.store(true, Ordering::Relaxed);
-    load.finish().await;
+    let failed_calls = load.finish().await.failed_calls;
     for thread in burner_threads {
         let _joined = thread.join();
     }

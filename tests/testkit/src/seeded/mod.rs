@@ -12,7 +12,6 @@ mod report;
 mod reproducer;
 mod runner;
 mod scratch;
-mod selection;
 mod tier;
 
 use std::path::{Path, PathBuf};
@@ -24,7 +23,6 @@ pub use report::SeededBugReport;
 pub use reproducer::{FailingSeed, Reproducer, Reproduction, ReproductionReport};
 pub use runner::{Detection, PatchVerdict, TierRunner};
 pub use scratch::ScratchWorkspace;
-pub use selection::select_for_commit;
 pub use tier::{TIERS, TestSelector, Tier};
 
 /// Returns the root of the workspace that this program was built from.

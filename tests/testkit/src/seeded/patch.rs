@@ -28,8 +28,6 @@ pub struct Patch {
     pub tier: &'static Tier,
     /// The tests expected to catch the bug. They run before all others.
     pub caught_by: Option<CatchingTests>,
-    /// When `caught_by` was last confirmed to catch the bug.
-    pub last_caught: Option<String>,
     /// Simulation faults that are meant to expose this bug, each with a seed that does.
     pub reproducers: Vec<Reproducer>,
     diff: String,
@@ -44,14 +42,13 @@ impl Patch {
 
     fn parse(name: &str, text: &str) -> Result<Self> {
         let (header, diff) = text.split_once("\n--- ").context("a head comes before the diff")?;
-        let (mut rule, mut impact, mut tier, mut caught_by, mut last_caught) = (None, None, None, None, None);
+        let (mut rule, mut impact, mut tier, mut caught_by) = (None, None, None, None);
         let mut reproducers = Vec::new();
         for line in header.lines().filter(|line| !line.is_empty()) {
             let (key, value) = line.split_once(": ").with_context(|| format!("{line:?} is no line of a head"))?;
             match key {
                 "Rule" => rule = Some(value.to_owned()),
                 "Harm" => impact = Some(value.to_owned()),
-                "Seen" => last_caught = Some(value.to_owned()),
                 "Simulation" => reproducers.push(Reproducer::parse(value)?),
                 "Tier" => tier = Some(Tier::from_name(value)?),
                 "Caught-by" => {
@@ -68,7 +65,6 @@ impl Patch {
             impact: impact.context("its head has no Harm")?,
             tier: tier.context("its head has no Tier")?,
             caught_by,
-            last_caught,
             reproducers,
             diff: format!("--- {diff}"),
         })

@@ -12,8 +12,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use leasehold_testkit::seeded::{
-    Patch, ReproductionReport, ScratchWorkspace, SeededBugReport, TIERS, Tier, TierRunner, load_patches,
-    select_for_commit, workspace_root,
+    Patch, ReproductionReport, ScratchWorkspace, SeededBugReport, TIERS, Tier, TierRunner, load_patches, workspace_root,
 };
 
 const EXIT_NOT_CAUGHT: u8 = 1;
@@ -23,14 +22,8 @@ const EXIT_ERROR: u8 = 70;
 #[derive(Debug, Parser)]
 struct SeededBugsArgs {
     /// Test only the bugs with these names.
-    #[arg(long, value_delimiter = ',', conflicts_with = "some")]
+    #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// Test this many of the bugs that are caught within seconds, selected using --by.
-    #[arg(long, requires = "seed_commit")]
-    some: Option<usize>,
-    /// The commit that seeds the selection for --some.
-    #[arg(long = "by")]
-    seed_commit: Option<String>,
     /// Run only these tiers.
     #[arg(long, value_delimiter = ',')]
     tiers: Vec<String>,
@@ -45,7 +38,7 @@ struct SeededBugsArgs {
     #[arg(long)]
     folder: Option<PathBuf>,
     /// Run only the simulation seeds named in the patch headers, with and without their fault.
-    #[arg(long, conflicts_with_all = ["some", "tiers", "trust_baseline"])]
+    #[arg(long, conflicts_with_all = ["tiers", "trust_baseline"])]
     simulation: bool,
     /// List the seeded bugs and the rule that each one breaks.
     #[arg(long)]
@@ -151,9 +144,6 @@ async fn run_reproducers(
 /// rebuilding.
 fn select_patches(arguments: &SeededBugsArgs) -> Result<Vec<Patch>> {
     let all = load_patches()?;
-    if let (Some(count), Some(commit)) = (arguments.some, &arguments.seed_commit) {
-        return Ok(select_for_commit(all, count, commit));
-    }
     for name in &arguments.only {
         ensure!(all.iter().any(|patch| patch.name == *name), "no seeded bug is named {name}");
     }

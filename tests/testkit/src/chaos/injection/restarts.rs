@@ -47,7 +47,7 @@ impl RollingRestart {
             }
             RestartStage::Stopping => {
                 let exit_status = testbed.node(id).try_wait()?;
-                if let Some(status) = exit_status.filter(|status| !testbed.target.is_clean_exit(*status)) {
+                if let Some(status) = exit_status.filter(|status| !status.success()) {
                     self.unclean_exits
                         .push(format!("node {id} did not end in an orderly way: {}", describe_exit(status)));
                 }

@@ -14,7 +14,6 @@ use super::coverage::{Coverage, CoverageCell};
 use super::cpu_contention::ContentionStats;
 use super::fault::{ChaosFault, VictimRole};
 use super::leadership::LeaderChange;
-use super::mutual_exclusion::ExclusionVerdict;
 use super::phase::Phase;
 use super::run::ReportInput;
 use super::to_millis;
@@ -62,9 +61,6 @@ pub struct RunReport {
     /// Periods without any grant.
     pub grant_gaps: Vec<ServiceGap>,
     pub grant_gap_summary: GapSummary,
-    /// The result of the client-side mutual exclusion check. Only set for `WorkloadKind::Compete`.
-    #[serde(rename = "exclusion")]
-    pub mutual_exclusion: Option<ExclusionVerdict>,
     /// Number of updates lost by resources that do not check fencing tokens (C10).
     #[serde(rename = "unguarded_lost_updates")]
     pub unfenced_lost_updates: usize,
@@ -161,7 +157,6 @@ impl RunReport {
             gaps: availability::find_gaps(completed(), data.started_at),
             grant_gap_summary: GapSummary::from_gaps(&grant_gaps),
             grant_gaps,
-            mutual_exclusion: data.verdict.mutual_exclusion.clone(),
             unfenced_lost_updates: data.verdict.unfenced_lost_updates,
             cpu_contention: data.cpu_contention,
             stalls: stalls.map(|(from, until)| ServiceGap::between(*from, *until, data.started_at)).collect(),
@@ -195,9 +190,6 @@ impl RunReport {
         let GapSummary { count, p50_ms, p99_ms, max_ms, .. } = self.grant_gap_summary;
         // Writing to a `String` cannot fail.
         let _ = write!(text, "{count} gaps without a grant: p50 {p50_ms} ms, p99 {p99_ms} ms, longest {max_ms} ms; ");
-        if let Some(exclusion) = &self.mutual_exclusion {
-            let _ = write!(text, "{exclusion}; ");
-        }
         let fresh = self.time_to_new_grants_ms.map_or("never".to_owned(), |ms| format!("{ms} ms"));
         let _ = write!(text, "fresh grants {fresh} after the last fault; {} violations", self.violations.len());
         text

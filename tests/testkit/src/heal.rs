@@ -1,22 +1,24 @@
 //! Measures how long a cluster that holds many locks takes to regain fault tolerance after a node loses its data.
-//! Supports Leasehold and etcd, each with its documented recovery procedure.
-
-mod load;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
+use leasehold_client::{Acquisition, Wait};
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use crate::chaos::locker::Locker;
 use crate::clock::Moment;
-use crate::failover::TargetCluster;
-use load::{CallStats, HealLoad};
+use crate::cluster::{Cluster, eventually};
+use crate::load::{CallStats, Load, LoadProfile, connect};
 
-/// Number of locks acquired per preload request. This is Leasehold's limit; etcd allows more.
+/// The most locks that one request can acquire.
 const LOCKS_PER_REQUEST: usize = 64;
 const PRELOAD_CONCURRENCY: usize = 16;
+/// Preloaded locks are never renewed.
+const PRELOAD_TTL: Duration = Duration::from_secs(3600);
+const HEAL_TIMEOUT: Duration = Duration::from_secs(100);
+const LOAD_PROFILE: LoadProfile =
+    LoadProfile { ttl: Duration::from_secs(30), call_timeout: Duration::from_secs(10), renews: true };
 
 #[derive(Debug)]
 pub struct HealReport {
@@ -48,36 +50,43 @@ impl HealReport {
 }
 
 /// Acquires `lock_count` locks, then kills, wipes and restarts a follower while `clients` clients generate load.
-pub async fn measure_heal_time<L: Locker>(
-    cluster: &mut TargetCluster,
-    lock_count: usize,
-    clients: usize,
-) -> Result<HealReport> {
+pub async fn measure_heal_time(cluster: &mut Cluster, lock_count: usize, clients: usize) -> Result<HealReport> {
     let preload_started = Moment::now();
-    preload_locks::<L>(cluster, lock_count).await?;
+    preload_locks(cluster, lock_count).await?;
     let preload_time = preload_started.elapsed();
-    let leader = cluster.wait_for_leader().await?;
-    let load = HealLoad::start::<L>(cluster, clients).await?;
-    load.wait_until_all_active().await?;
+    let leader = cluster.wait_until_caught_up().await?;
+    let load = Load::start(cluster, clients, LOAD_PROFILE).await?;
+    load.wait_until_all_served("all clients are served").await?;
     load.reset_stats();
-    let victim = cluster.ids().find(|id| *id != leader).context("there are followers")?;
-    cluster.kill(victim)?;
-    cluster.wipe(victim)?;
+    let victim = cluster.ids().into_iter().find(|id| *id != leader).context("the cluster has no follower")?;
+    let node = cluster.node_mut(victim);
+    node.kill()?;
+    node.wipe()?;
     let started = Moment::now();
-    cluster.rejoin(victim).await?;
+    node.start()?;
+    let healed = || async {
+        // Trust only the leader: a node that has just started may report a stale membership.
+        let leader = cluster.status(leader).await?.leader?;
+        cluster.status(leader).await?.failures_tolerated.filter(|failures| *failures > 0)
+    };
+    eventually(HEAL_TIMEOUT, "the cluster tolerates a failure again", healed)
+        .await
+        .with_context(|| cluster.log_tails())?;
     let heal_time = started.elapsed();
     Ok(HealReport { lock_count, preload_time, heal_time, stats: load.finish().await })
 }
 
 /// Acquires locks that stay held for the whole measurement.
-async fn preload_locks<L: Locker>(cluster: &TargetCluster, locks: usize) -> Result<()> {
+async fn preload_locks(cluster: &Cluster, locks: usize) -> Result<()> {
     let mut tasks = JoinSet::new();
     for worker in 0..PRELOAD_CONCURRENCY {
-        let mut locker = cluster.connect_locker::<L>(worker).await?;
+        let client = connect(cluster, worker).await?;
         tasks.spawn(async move {
             for first in (worker * LOCKS_PER_REQUEST..locks).step_by(PRELOAD_CONCURRENCY * LOCKS_PER_REQUEST) {
                 let names = first..locks.min(first + LOCKS_PER_REQUEST);
-                locker.preload(names.map(|number| format!("kept-{number}")).collect()).await?;
+                let request = client.raw(names.map(|number| format!("kept-{number}"))).ttl(PRELOAD_TTL);
+                let outcome = request.run(Wait::Try).await?;
+                ensure!(matches!(outcome, Acquisition::Acquired(_)), "free locks were not granted: {outcome:?}");
             }
             anyhow::Ok(())
         });
