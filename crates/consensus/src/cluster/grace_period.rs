@@ -102,6 +102,15 @@ pub(crate) fn describe_remaining(left_ms: u64, missing: &[u64]) -> String {
     }
 }
 
+pub(crate) fn shorten_hint(left_ms: u64) -> &'static str {
+    // A grace period includes its last millisecond, so one of length 0 has 1 ms left until log time advances.
+    if left_ms <= 1 {
+        return "";
+    }
+    ". If no client still holds locks from the lost cluster, run `leasehold cluster shorten-grace-period 0s`, or pass \
+     their longest TTL"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,5 +125,10 @@ mod tests {
         assert_eq!(describe_remaining(0, &[3]), "starts granting locks once these nodes in --peers have joined: 3");
         assert_eq!(describe_remaining(0, &[]), "starts granting locks in 1 s");
         assert_eq!(describe_remaining(86_572_800, &[]), "starts granting locks in 25 h");
+    }
+
+    #[test]
+    fn shortening_is_advised_only_if_it_has_an_effect() {
+        assert_eq!([0, 1, 2].map(|left_ms| shorten_hint(left_ms).is_empty()), [true, true, false]);
     }
 }
