@@ -75,15 +75,10 @@ impl Applier {
 
     /// Starts the leader clock once this node has applied an entry that it wrote as the leader.
     fn start_clock_if_leading(&self, entry: EntryId) {
-        if entry.leader.node != self.node_id.0 {
-            return;
-        }
-        let mut clock = self.published.log_clock.leader_clock.lock();
-        if clock.leader() != Some(entry.leader) {
-            let now = self.published.state.read().now();
-            let unlogged = self.published.log_clock.unlogged_time.elapsed();
-            clock.start(entry.leader, now, unlogged, self.published.clock.monotonic());
-            self.published.log_clock.proposer_notify.notify_one();
+        let log_clock = &self.published.log_clock;
+        if entry.leader.node == self.node_id.0 && !log_clock.is_running_for(entry.leader) {
+            let applied = self.published.state.read().now();
+            log_clock.start(entry.leader, applied);
         }
     }
 
@@ -92,14 +87,7 @@ impl Applier {
             io::Error::new(io::ErrorKind::InvalidData, format!("log entry {}: {error}", entry.index))
         })?;
         if batch.stamped_by == entry.leader {
-            // A committed entry proves contact with a quorum. Record that before the entry advances log time. Otherwise
-            // the leader clock would make up the time for which it was stalled, which must be dropped permanently.
-            let (now, pending) = (self.published.log_time(), self.published.earliest_deadline().is_some());
-            let mut clock = self.published.log_clock.leader_clock.lock();
-            // Ignore a clock that is still running from an earlier leadership.
-            if clock.leader() == Some(entry.leader) {
-                clock.record_quorum_contact(now, self.published.clock.monotonic(), pending);
-            }
+            self.published.log_clock.record_commit(entry.leader);
         }
         let mut state = self.published.state.write();
         // Check before applying anything. A partially applied entry would leave a state that no other node has.

@@ -52,13 +52,7 @@ impl LeaderFixture {
     /// Returns the log time that the leader would stamp on a new entry.
     fn next_timestamp(&self) -> LogTime {
         let published = &self.applier.published;
-        published
-            .log_clock
-            .leader_clock
-            .lock()
-            .stamp(published.log_time(), published.clock.monotonic(), true)
-            .unwrap()
-            .0
+        published.log_clock.stamp(published.clock.monotonic()).unwrap().0
     }
 
     fn apply(&mut self, payload: &Payload) {

@@ -7,7 +7,7 @@ pub(crate) mod applier;
 pub(crate) mod checkpointer;
 pub(crate) mod commit_notices;
 pub(crate) mod deferral;
-pub(crate) mod leader_clock;
+mod leader_clock;
 pub(crate) mod log_clock;
 pub(crate) mod log_retention;
 pub(crate) mod observer;

@@ -9,7 +9,7 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
 
 use crate::apply::commit_notices::{CommitNotices, UrgentCommitIndex};
-use crate::apply::log_clock::LogClock;
+use crate::apply::log_clock::{LogClock, load_deadline};
 use crate::apply::observer::ApplyObserver;
 use crate::apply::state_hashes::{StateHash, StateHashes};
 use crate::storage::format_level::LevelGuard;
@@ -37,12 +37,8 @@ pub(crate) struct PublishedState {
     pub(crate) level_guard: LevelGuard,
     /// The index up to which this node, as the leader, must notify followers of commits immediately.
     pub(crate) urgent_commit: UrgentCommitIndex,
-    /// The earliest pending deadline after the last applied entry, or `u64::MAX` if there is none.
-    earliest_deadline: AtomicU64,
     /// See [`Self::tick_deadline`].
     tick_deadline: AtomicU64,
-    /// The applied log time, readable without locking `state`.
-    log_time: AtomicU64,
     /// The format level after the last applied entry.
     current_level: AtomicU32,
     /// See [`StateMachine::wall_clock_offset_ms`]; `u64::MAX` if nothing is tracked.
@@ -59,17 +55,15 @@ impl PublishedState {
     ) -> Arc<Self> {
         let applied_index = state.last_applied().map_or(0, |entry| entry.index);
         let published = Self {
+            log_clock: LogClock::new(clock.clone(), drift_max_ppm),
             clock,
-            log_clock: LogClock::new(drift_max_ppm),
             applied_index: watch::Sender::new(applied_index),
             state_index_bound: AtomicU64::new(applied_index),
             observer,
             state_hashes: Mutex::default(),
             level_guard: LevelGuard::new(level_max),
             urgent_commit: UrgentCommitIndex::default(),
-            earliest_deadline: AtomicU64::new(u64::MAX),
             tick_deadline: AtomicU64::new(u64::MAX),
-            log_time: AtomicU64::new(0),
             current_level: AtomicU32::new(0),
             wall_clock_offset_ms: AtomicU64::new(u64::MAX),
             state: RwLock::new(state),
@@ -85,13 +79,10 @@ impl PublishedState {
     /// Updates the values that can be read without locking the state, and wakes the proposer if its next tick
     /// has moved closer. Called after the state has changed.
     pub(crate) fn publish(&self, state: &StateMachine) {
-        self.log_clock.unlogged_time.reset(self.clock.monotonic());
-        let earliest = state.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
-        self.log_time.store(state.now().0, Ordering::Release);
+        self.log_clock.publish(state);
         self.current_level.store(state.level(), Ordering::Release);
         self.wall_clock_offset_ms.store(state.wall_clock_offset_ms().unwrap_or(u64::MAX), Ordering::Release);
         let tick = state.earliest_deadline_with_record_delay(RECORD_TICK_DELAY_MS).map_or(u64::MAX, |tick| tick.0);
-        self.earliest_deadline.store(earliest, Ordering::Release);
         if self.tick_deadline.swap(tick, Ordering::AcqRel) > tick {
             self.log_clock.proposer_notify.notify_one();
         }
@@ -149,19 +140,15 @@ impl PublishedState {
 
     /// Returns the applied log time.
     pub(crate) fn log_time(&self) -> LogTime {
-        LogTime(self.log_time.load(Ordering::Acquire))
+        self.log_clock.applied()
     }
 
     pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {
-        load_deadline(&self.earliest_deadline)
+        self.log_clock.earliest_deadline()
     }
 
     /// Returns the log time after which the leader must write an entry, even if it has no commands.
     pub(crate) fn tick_deadline(&self) -> Option<LogTime> {
         load_deadline(&self.tick_deadline)
     }
-}
-
-fn load_deadline(deadline: &AtomicU64) -> Option<LogTime> {
-    Some(LogTime(deadline.load(Ordering::Acquire))).filter(|deadline| deadline.0 != u64::MAX)
 }

@@ -196,12 +196,7 @@ impl Proposer {
         if current != self.leader_stamp {
             let ended = std::mem::replace(&mut self.leader_stamp, current);
             self.in_flight = Arc::default();
-            self.published.log_clock.set_leader_term(current.map(|leader| leader.term));
-            let mut clock = self.published.log_clock.leader_clock.lock();
-            // The clock may already be running for this node's next leadership, which the metrics do not show yet.
-            if current.is_none() && clock.leader() == ended {
-                clock.stop();
-            }
+            self.published.log_clock.change_leadership(ended, current);
         }
         current
     }
@@ -212,7 +207,7 @@ impl Proposer {
         if self.leadership.proposal_pauses.load(Ordering::Acquire) > 0 {
             return false;
         }
-        let started = self.published.log_clock.leader_clock.lock().leader() == self.leader_stamp;
+        let started = self.leader_stamp.is_some_and(|leader| self.published.log_clock.is_running_for(leader));
         started && self.in_flight.entries.load(Ordering::Acquire) < ENTRIES_IN_FLIGHT_MAX
     }
 
@@ -254,12 +249,7 @@ impl Proposer {
         let contact_at = if has_single_voter(raft) { Some(monotonic) } else { acked() };
         if let Some(contact_at) = contact_at.filter(|contact_at| *contact_at > self.last_quorum_contact_at) {
             self.last_quorum_contact_at = contact_at;
-            self.published.log_clock.leader_clock.lock().record_quorum_contact(
-                self.published.log_time(),
-                contact_at,
-                true,
-            );
-            self.published.log_clock.unlogged_time.record_leader_contact(contact_at);
+            self.published.log_clock.record_quorum_contact(contact_at);
         }
     }
 
@@ -275,7 +265,7 @@ impl Proposer {
         let until_periodic_tick = (self.last_entry_at + TICK_INTERVAL)
             .min(self.last_quorum_contact_at + QUORUM_CONTACT_INTERVAL)
             .saturating_sub(monotonic);
-        let mut due = self.published.log_clock.leader_clock.lock().time_until_deadline(deadline, monotonic)?;
+        let mut due = self.published.log_clock.time_until_deadline(deadline, monotonic)?;
         // The last entry did not process all expirations that were due. Every entry with commands processes some of the
         // rest, so write an empty entry only once commands stop arriving.
         if self.published.earliest_deadline().is_some_and(|earliest| earliest < self.published.log_time()) {
@@ -351,9 +341,7 @@ impl Proposer {
             // All pending commands are postponed until an entry in flight completes.
             return Ok(false);
         }
-        let has_deadline = self.published.earliest_deadline().is_some();
-        let stamp =
-            self.published.log_clock.leader_clock.lock().stamp(self.published.log_time(), monotonic, has_deadline);
+        let stamp = self.published.log_clock.stamp(monotonic);
         let Some((at, leader)) = stamp.filter(|(_, leader)| Some(*leader) == self.leader_stamp) else {
             replies.into_iter().for_each(|reply| reply.send(ProposalResult::NotLeader));
             return Ok(false);

@@ -120,13 +120,7 @@ async fn request_read_point(leadership: &Leadership) -> Option<ReadPoint> {
 pub(crate) async fn confirm_as_leader(leadership: &Leadership) -> Option<ReadPoint> {
     let Leadership { raft, published, .. } = leadership;
     let linearizer = raft.get_read_linearizer(ReadPolicy::ReadIndex).await.ok()?;
-    let has_deadline = published.earliest_deadline().is_some();
-    let log_time = published
-        .log_clock
-        .leader_clock
-        .lock()
-        .stamp(published.log_time(), published.clock.monotonic(), has_deadline)
-        .map(|(at, _)| at);
+    let log_time = published.log_clock.stamp(published.clock.monotonic()).map(|(at, _)| at);
     Some(ReadPoint { index: linearizer.read_log_id().index(), log_time })
 }
 

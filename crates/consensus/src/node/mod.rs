@@ -222,7 +222,7 @@ impl Node {
     /// Returns the total time that this node, as the leader, excluded from log time because entries were stalled.
     #[must_use]
     pub fn log_time_dropped(&self) -> Duration {
-        self.instance.published.log_clock.leader_clock.lock().dropped_time()
+        self.instance.published.log_clock.dropped_time()
     }
 
     /// Returns the results of comparing this node's state hashes with those of the other members.
@@ -378,12 +378,6 @@ impl RaftInstance {
     fn grace_period_reason(&self) -> Option<String> {
         let left_ms = self.published.state.read().grace_period_left_ms()?;
         let missing = grace_period::missing_voters(&self.raft, &self.transport.address_book);
-        let shorten_hint = if left_ms > 0 {
-            ". If no client still holds locks from the lost cluster, run `leasehold cluster shorten-grace-period \
-             0s`, or pass their longest TTL"
-        } else {
-            ""
-        };
         let remaining = grace_period::describe_remaining(left_ms, &missing);
         // If `--restore` was left on the command line, a node whose data was wiped may have started a second cluster
         // next to its original one.
@@ -393,7 +387,7 @@ impl RaftInstance {
                  directory aside, and start it without --restore, --grace-period and --holders-stopped"
             )
         });
-        let advice = foreign_advice.unwrap_or_else(|| shorten_hint.to_owned());
+        let advice = foreign_advice.unwrap_or_else(|| grace_period::shorten_hint(left_ms).to_owned());
         Some(format!("the cluster was restored, and {remaining}{advice}"))
     }
 
