@@ -14,9 +14,9 @@
 //!
 //! 1. Before a script is parsed, and only for an unauthenticated client: `RedisClient::authorize_unauthenticated` in
 //!    `client/unauthenticated.rs` calls [`authorize`].
-//! 2. Before each evaluation: [`execute`] requires the `read` role in the client's namespace
+//! 2. Before each evaluation: `Evaluator` requires the `read` role in the client's namespace
 //!    (`CommandContext::authorize_evaluation`). An anonymous holder is exempt for its own locks (M92).
-//! 3. After an evaluation that failed, or that read keys which it does not modify: `execute` requires the `read` role
+//! 3. After an evaluation that failed, or that read keys which it does not modify: `Evaluator` requires the `read` role
 //!    again, without that exemption (`CommandContext::check_read_access`).
 //! 4. Before an acquire is submitted: `calls/admission.rs` requires the `use` role.
 //! 5. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
@@ -24,21 +24,22 @@
 
 mod counting;
 mod effects;
+mod evaluator;
 mod snapshot;
 
 use std::net::SocketAddr;
 
 use leasehold_proto::v1;
 use leasehold_redis::{
-    Budget, CommandRejection, CompanionKey, Effect, Entry, Environment, Evaluation, KeyCommand, Reply, Script, names,
+    CommandRejection, CompanionKey, Entry, Environment, Evaluation, KeyCommand, Reply, Script, names,
 };
 use leasehold_state_machine::{DenialReason, HolderSummary, Role, StateMachine};
 
-use self::counting::{ProgramCounter, blocking_key};
 use self::effects::{EffectOutcome, Execution};
+use self::evaluator::{Decision, Evaluator, Retry};
 use self::snapshot::LockSnapshot;
 use super::accounts::Account;
-use super::errors::{CommandError, Result};
+use super::errors::Result;
 use super::pipeline::Turn;
 use super::server::RedisServer;
 use super::stream::ClientStream;
@@ -113,6 +114,10 @@ impl Program<'_> {
         }
     }
 
+    fn is_read_only(&self) -> bool {
+        matches!(self, Self::Command(command) if command.is_read_only())
+    }
+
     fn evaluate(&self, entries: &[Entry], environment: Environment) -> Result<Evaluation, CommandRejection> {
         match self {
             Self::Command(command) => command.evaluate_in(entries, environment),
@@ -135,132 +140,35 @@ pub(super) async fn execute(
     program: &Program<'_>,
     turn: &Turn,
 ) -> Result<ExecutionOutput> {
-    let &CommandContext { server, timing, .. } = context;
-    let execution = Execution { server, context, lock_names: keys_to_lock_names(program.keys())? };
-    let (namespace, names) = (&context.account.namespace, &execution.lock_names);
-    let mut environment = Environment { database: context.account.database, ..Environment::default() };
-    // Watched locks must be compared with their current holders, and this node's state may be stale.
-    let mut is_fresh = matches!(program, Program::Transaction(prepared) if prepared.has_watched_keys());
-    let mut reserved = None;
-    let mut is_expensive = false;
-    // The client's previous command may not be applied here yet. Waiting for it can let a write skip the read barrier.
-    let is_read = matches!(program, Program::Command(command) if command.is_read_only());
-    let mut has_unapplied_writes = !is_fresh && !is_read && server.calls.node().has_unapplied_writes();
-    let mut counter = ProgramCounter::new(context, names);
+    let execution = Execution { server: context.server, context, lock_names: keys_to_lock_names(program.keys())? };
+    let names = &execution.lock_names;
+    let mut evaluator = Evaluator::new(context, program, names, turn);
     for _ in 0..=READ_ATTEMPTS_MAX {
-        if is_fresh || is_expensive {
-            turn.wait().await;
-        }
-        if is_expensive {
-            server.throttle_expensive_script(timing).await?;
-        } else if is_fresh && std::mem::take(&mut has_unapplied_writes) {
-            Box::pin(server.calls.wait_for_own_writes(timing)).await;
-            is_fresh = false;
-        }
-        let clock = if is_fresh { server.calls.read_barrier(timing).await? } else { None };
-        let (locks, open) = {
-            let state = server.calls.node().state();
-            counter.count_once(&state, if is_read { Role::Read } else { Role::Use });
-            (LockSnapshot::read(&state, namespace, names, clock, reserved.as_deref()), context.check_open(&state))
+        let (locks, open) = evaluator.read().await?;
+        let output = |reply, grants: &[v1::Grant], cancel_guard| ExecutionOutput {
+            reply: fill_tokens(reply, names, &locks, grants),
+            cancel_guard,
         };
-        match context.authorize_evaluation(names, &locks.holders).and(open) {
-            Ok(()) => {}
-            Err(denied) if is_fresh => return Err(denied.into()),
-            // This node may not have applied the token's creation, or the opening of the namespace.
-            Err(_) => {
-                is_fresh = true;
-                continue;
+        let retry = match evaluator.decide(&locks, open)? {
+            Decision::Reply(reply) => {
+                if !evaluator.is_fresh() {
+                    // Nothing was awaited so far, so a pipeline of such scripts would monopolize the worker thread.
+                    turn.wait().await;
+                    tokio::task::yield_now().await;
+                }
+                return Ok(output(reply, &[], None));
             }
-        }
-        if let Program::Transaction(prepared) = program
-            && prepared.has_watch_conflict(&locks.holders)
-        {
-            return Ok(ExecutionOutput { reply: Reply::NilArray, cancel_guard: None });
-        }
-        environment.budget = if is_expensive { Budget::default() } else { Budget::small(locks.entries.len()) };
-        let evaluation = match program.evaluate(&locks.entries, environment) {
-            Ok(evaluation) => evaluation,
-            Err(rejection) if !is_expensive && Budget::was_exceeded(&rejection) => {
-                is_expensive = true;
-                continue;
+            Decision::Submit(evaluation) => {
+                match execution.submit_effect(&locks, &evaluation, evaluator.is_fresh()).await? {
+                    EffectOutcome::Applied => return Ok(output(evaluation.reply, &[], None)),
+                    EffectOutcome::Acquired(grants, guard) => return Ok(output(evaluation.reply, &grants, guard)),
+                    EffectOutcome::Conflict => Retry::Conflict { reserved: None },
+                    EffectOutcome::ReservedForWaiters(name) => Retry::Conflict { reserved: Some(name) },
+                }
             }
-            Err(rejection) if Environment::lacked_clock(&rejection) => {
-                environment.arrival_unix_ms = Some(arrival_unix_ms(context)?);
-                continue;
-            }
-            Err(rejection) if is_fresh => {
-                context.check_read_access()?;
-                return Err(rejection.into());
-            }
-            Err(_) => {
-                is_fresh = true;
-                continue;
-            }
+            Decision::Retry(retry) => retry,
         };
-        // Keys that the script modifies are authorized when the command is applied. Keys that it only reads must be
-        // authorized here.
-        if is_fresh && evaluation.observed_keys.iter().any(|key| !evaluation.effect.modifies(*key)) {
-            context.check_read_access()?;
-        }
-        // A program that read no locks needs no read barrier.
-        if evaluation.effect == Effect::None && (is_fresh || evaluation.observed_keys.is_empty()) {
-            if !is_fresh {
-                // Nothing was awaited so far, so a pipeline of such scripts would monopolize the worker thread.
-                turn.wait().await;
-                tokio::task::yield_now().await;
-            } else if !is_read && let Some(key) = blocking_key(program, &locks.entries, environment, &evaluation) {
-                counter.count_failed_try(key)?;
-            }
-            return Ok(ExecutionOutput {
-                reply: fill_tokens(evaluation.reply, names, &locks, &[]),
-                cancel_guard: None,
-            });
-        }
-        if !is_fresh && !is_verified_on_apply(&evaluation) {
-            is_fresh = true;
-            continue;
-        }
-        if matches!(evaluation.effect, Effect::Acquire { .. }) && !counter.admit_try_lock(is_fresh)? {
-            is_fresh = true;
-            continue;
-        }
-        // An extension fails if this node has not yet applied the previous extension, so wait for that first. Skip the
-        // wait in a pipeline, where it would reorder commands.
-        if std::mem::take(&mut has_unapplied_writes)
-            && matches!(evaluation.effect, Effect::Extend { .. } | Effect::Recount { .. })
-            && turn.is_immediate()
-        {
-            Box::pin(server.calls.wait_for_own_writes(timing)).await;
-            continue;
-        }
-        let modifies_held_locks =
-            matches!(evaluation.effect, Effect::Extend { .. } | Effect::Release { .. } | Effect::Recount { .. });
-        // A client that has given up may have reacquired the lock through another node. This check must follow the
-        // read: if the client is still waiting now, the read cannot have seen such a newer grant.
-        if modifies_held_locks && !context.stream.is_client_waiting() {
-            return Err(CommandError::rejected(
-                "client_gone",
-                "the connection was closed before this command ran, so it had no effect: keep the connection open \
-                 until the reply arrives",
-            ));
-        }
-        match execution.submit_effect(&locks, &evaluation, is_fresh).await? {
-            EffectOutcome::Applied => {
-                return Ok(ExecutionOutput {
-                    reply: fill_tokens(evaluation.reply, names, &locks, &[]),
-                    cancel_guard: None,
-                });
-            }
-            EffectOutcome::Acquired(grants, cancel_guard) => {
-                return Ok(ExecutionOutput {
-                    reply: fill_tokens(evaluation.reply, names, &locks, &grants),
-                    cancel_guard,
-                });
-            }
-            EffectOutcome::Conflict => reserved = None,
-            EffectOutcome::ReservedForWaiters(name) => reserved = Some(name),
-        }
-        is_fresh = true;
+        evaluator.prepare_retry(retry).await?;
     }
     Err(CallError::TooManyConflicts { attempts: READ_ATTEMPTS_MAX }.into())
 }
@@ -288,13 +196,6 @@ pub(super) async fn read_holders(context: &CommandContext<'_>, keys: &[bytes::By
     Ok(context.server.calls.holder_summaries(&context.account.namespace, &names, clock))
 }
 
-/// Returns whether the effect's log command fails if any key that the evaluation read has changed.
-fn is_verified_on_apply(evaluation: &Evaluation) -> bool {
-    evaluation.effect != Effect::None
-        && !evaluation.depends_on_ttl
-        && evaluation.observed_keys.iter().all(|key| evaluation.effect.modifies(*key))
-}
-
 /// Replaces the placeholders in a reply by the tokens of the grants that the program read or acquired.
 fn fill_tokens(mut reply: Reply, names: &[String], locks: &LockSnapshot, acquired: &[v1::Grant]) -> Reply {
     reply.replace_tokens(&mut |key| {
@@ -312,17 +213,4 @@ pub(super) fn keys_to_lock_names(keys: &[bytes::Bytes]) -> Result<Vec<String>> {
         Ok(name.to_owned())
     };
     keys.iter().map(to_lock_name).collect()
-}
-
-/// Returns the Unix time at which the command arrived, unless this node's wall clock is known to be wrong.
-fn arrival_unix_ms(context: &CommandContext<'_>) -> Result<i64> {
-    let (unix_time, skew_ms) = context.server.calls.node().wall_clock();
-    if let Some(skew_ms) = skew_ms.map(i64::saturating_abs).filter(|skew_ms| *skew_ms > Environment::CLOCK_MARGIN_MS) {
-        let problem = format!(
-            "an absolute expiry time cannot be used, because this node's clock differs from the others by {skew_ms} \
-             ms: correct the clock, or set a TTL (PX or PEXPIRE)"
-        );
-        return Err(CommandError::rejected("clock_skew", problem));
-    }
-    Ok(i64::try_from(unix_time.saturating_sub(context.timing.elapsed()).as_millis()).unwrap_or(i64::MAX))
 }
