@@ -7,28 +7,20 @@ use std::time::Duration;
 use leasehold_proto::v1::{self, Granted, acquire_response, answer::Answer};
 
 use crate::clock::Moment;
-use crate::connection::call::{INITIAL_RESEND_TIMEOUT, RetryState, ceil_millis, next_attempt_timeout};
+use crate::connection::call::{INITIAL_RESEND_TIMEOUT, RetryState, next_attempt_timeout};
 use crate::connection::pauses::Pauses;
 use crate::connection::retry_decision::RetryDecision;
 use crate::connection::stream::{Stream, StreamError};
 use crate::error::Error;
+use crate::hold::acquire::deadlines::{AttemptLimits, Deadlines};
 use crate::hold::acquire::request::{AcquireHandle, AcquireOutcome, AcquireSpec, CancelOutcome, LeaseSpec, Wait};
 use crate::hold::inner::{ClientInner, RenewalOutcome};
 use crate::ids::LeaseId;
 use crate::mode::{GrantInfo, Slots};
 use crate::runtime::{sleep, with_timeout};
-use crate::selection::constants::TRY_LOCK;
 use crate::selection::verdict::Verdict;
 use crate::types::Acquired;
 
-/// The longest that one attempt waits in the queue (the cluster's `wait_max`; RULES.md, M14).
-const ATTEMPT_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The interval at which a long wait is refreshed by sending a new attempt. Shorter than `ATTEMPT_WAIT_MAX`, so that
-/// the request keeps its queue position (M15).
-const WAIT_REFRESH_INTERVAL: Duration = Duration::from_secs(20);
-/// How long past the caller's deadline to wait for the node to report the timeout. After that, the client cancels the
-/// request.
-const WAIT_TIMEOUT_SLACK: Duration = Duration::from_millis(100);
 /// How long to wait for the response to a cancellation before reporting an unknown outcome. A commit between distant
 /// sites takes up to a second, and the cancellation may need two attempts.
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(3);
@@ -60,17 +52,12 @@ pub(crate) struct AcquireCall<'a> {
     inner: &'a Arc<ClientInner>,
     spec: &'a AcquireSpec,
     wait: Wait,
-    wait_deadline: Option<Moment>,
-    /// The time after which no further attempt is sent. Equals `wait_deadline` once the first result has arrived, and
-    /// may be later until then.
-    retry_deadline: Option<Moment>,
+    deadlines: Deadlines,
     /// Whether any attempt has been sent, under any request id.
     has_sent_attempt: bool,
     /// Whether the call has logged that a rate limit delays it.
     has_logged_rate_limit: bool,
     retry_state: RetryState,
-    /// When the current series of failed attempts began. A wait survives an outage of up to `call_timeout`.
-    outage_started_at: Moment,
     pauses: Pauses,
 }
 
@@ -81,20 +68,14 @@ impl<'a> AcquireCall<'a> {
         wait: Wait,
         wait_deadline: Option<Moment>,
     ) -> Self {
-        let outage_started_at = inner.clock.now();
-        let first_result_deadline = outage_started_at.after(TRY_LOCK.min(inner.options.call_timeout));
-        let retry_deadline = wait_deadline.map(|end| end.max(first_result_deadline));
-        let retry_state = RetryState::new(true);
         Self {
             inner,
             spec,
             wait,
-            wait_deadline,
-            retry_deadline,
+            deadlines: Deadlines::new(wait_deadline, inner.options.call_timeout, inner.clock.now()),
             has_sent_attempt: false,
             has_logged_rate_limit: false,
-            retry_state,
-            outage_started_at,
+            retry_state: RetryState::new(true),
             pauses: Pauses::default(),
         }
     }
@@ -114,15 +95,15 @@ impl<'a> AcquireCall<'a> {
     pub(crate) async fn send_with_retries(&mut self, request: &mut AcquireHandle) -> Result<RequestOutcome, Error> {
         let mut resend_timeout = INITIAL_RESEND_TIMEOUT;
         if self.is_new() {
-            self.inner.wait_for_delay(self.wait_deadline.unwrap_or_else(|| self.outage_deadline())).await;
+            self.inner.wait_for_delay(self.deadlines.delay_deadline()).await;
         }
         if self.wait != Wait::Try || self.has_sent_attempt {
             // The previous request got a response, possibly after a long wait or a pause, which is no outage.
-            self.outage_started_at = self.inner.clock.now();
+            self.deadlines.on_progress(self.inner.clock.now());
         }
         loop {
             let now = self.inner.clock.now();
-            if self.has_sent_attempt && self.retry_deadline.is_some_and(|end| now >= end) {
+            if self.has_sent_attempt && self.deadlines.is_past_retry_deadline(now) {
                 return match (self.retry_state.is_failing, request.first_sent_at()) {
                     (true, _) => Err(self.timeout_error()),
                     (false, Some(_)) => Ok(RequestOutcome::DeadlineExceeded),
@@ -130,21 +111,15 @@ impl<'a> AcquireCall<'a> {
                 };
             }
             let stream = match self.wait_for_stream(now).await {
-                Err(_) if self.resume_if_paused(self.give_up_at().max(now)) => continue,
+                Err(_) if self.resume_if_paused(self.deadlines.give_up_at().max(now)) => continue,
                 stream => stream?,
             };
             let sent_at = self.inner.clock.now();
-            let wait_ms = self.wait_ms(sent_at);
+            let AttemptLimits { wait_ms, timeout, node_timeout_ms } =
+                self.deadlines.attempt_limits(self.wait, sent_at, resend_timeout);
             let operation = request.next_attempt(self.spec, wait_ms);
             self.has_sent_attempt = true;
-            let timeout = self.attempt_timeout(sent_at, resend_timeout);
-            // Pass the timeout to the node, so that the node fails the attempt before the client retries elsewhere. The
-            // client then receives a definite error instead of being left with an unknown outcome.
-            let timeout_ms = match self.wait {
-                Wait::Try => ceil_millis(timeout),
-                _ => ceil_millis(self.outage_deadline().since(sent_at)),
-            };
-            let result = with_timeout(timeout, stream.call(operation, timeout_ms)).await;
+            let result = with_timeout(timeout, stream.call(operation, node_timeout_ms)).await;
             let is_result = matches!(result, Some(Ok(Answer::Acquire(_))));
             if is_result {
                 self.pauses = Pauses::default();
@@ -171,7 +146,7 @@ impl<'a> AcquireCall<'a> {
                     // next attempt.
                     self.retry_state.reset();
                     self.retry_state.attempts.record_unknown_outcome("the request may be queued");
-                    self.outage_started_at = self.inner.clock.now();
+                    self.deadlines.on_progress(self.inner.clock.now());
                     Duration::ZERO
                 }
                 None => {
@@ -191,20 +166,13 @@ impl<'a> AcquireCall<'a> {
     fn resume_if_paused(&mut self, due_at: Moment) -> bool {
         let was_paused = self.pauses.has_overrun(&self.inner.clock, due_at);
         if was_paused {
-            self.outage_started_at = self.inner.clock.now();
-            let result_deadline = self.outage_started_at.after(TRY_LOCK.min(self.inner.options.call_timeout));
-            self.retry_deadline = self.wait_deadline.map(|end| end.max(result_deadline));
+            self.deadlines.on_pause(self.inner.clock.now());
         }
         was_paused
     }
 
-    fn give_up_at(&self) -> Moment {
-        self.retry_deadline.map_or(self.outage_deadline(), |end| end.min(self.outage_deadline()))
-    }
-
-    /// Waits for a live stream, until the retry deadline or the outage deadline, whichever is earlier.
     async fn wait_for_stream(&self, now: Moment) -> Result<Arc<Stream>, Error> {
-        let remaining = self.give_up_at().since(now);
+        let remaining = self.deadlines.give_up_at().since(now);
         // Send the request even if the wait is zero, so that the node can report the validation error.
         let timeout = if self.has_sent_attempt { remaining } else { remaining.max(Duration::from_millis(1)) };
         if timeout.is_zero() {
@@ -218,35 +186,12 @@ impl<'a> AcquireCall<'a> {
         stream.ok_or_else(|| self.timeout_error())
     }
 
-    fn outage_deadline(&self) -> Moment {
-        self.outage_started_at.after(self.inner.options.call_timeout)
-    }
-
     fn timeout_error(&self) -> Error {
         self.retry_state.timeout_error(self.inner)
     }
 
-    /// Returns the queue wait to request in this attempt. It is rounded up, so it is zero only if the caller passed
-    /// zero.
-    fn wait_ms(&self, sent_at: Moment) -> Option<u64> {
-        match (self.wait, self.wait_deadline) {
-            (Wait::Try, _) => None,
-            (Wait::For(Duration::ZERO), _) => Some(0),
-            (_, None) => Some(ceil_millis(ATTEMPT_WAIT_MAX)),
-            (_, Some(end)) => Some(ceil_millis(end.since(sent_at).min(ATTEMPT_WAIT_MAX))),
-        }
-    }
-
-    fn attempt_timeout(&self, sent_at: Moment, resend_timeout: Duration) -> Duration {
-        match (self.wait, self.retry_deadline) {
-            (Wait::Try, _) => resend_timeout.min(self.outage_deadline().since(sent_at)),
-            (_, Some(end)) if end.since(sent_at) <= ATTEMPT_WAIT_MAX => end.since(sent_at) + WAIT_TIMEOUT_SLACK,
-            _ => WAIT_REFRESH_INTERVAL,
-        }
-    }
-
-    /// Updates `outage_started_at` after a failed attempt. If the attempt was in flight for at least `reset_threshold`,
-    /// also resets the retry state.
+    /// Records when the outage of a wait began. An attempt that was in flight for at least `reset_threshold` spent that
+    /// time in the queue, so its failure starts a new outage.
     fn record_failure(&mut self, sent_at: Moment, reset_threshold: Duration) {
         let now = self.inner.clock.now();
         if self.wait == Wait::Try {
@@ -254,9 +199,9 @@ impl<'a> AcquireCall<'a> {
         }
         if now.since(sent_at) >= reset_threshold {
             self.retry_state.reset();
-            self.outage_started_at = now;
+            self.deadlines.on_progress(now);
         } else if !self.retry_state.is_failing {
-            self.outage_started_at = sent_at;
+            self.deadlines.on_progress(sent_at);
         }
     }
 
@@ -268,7 +213,7 @@ impl<'a> AcquireCall<'a> {
         };
         self.retry_state.reset();
         self.retry_state.attempts.record_definitive_response();
-        self.retry_deadline = self.wait_deadline;
+        self.deadlines.on_result();
         let outcome = match result {
             acquire_response::Result::Granted(granted) => return Ok(NextStep::Done(RequestOutcome::Granted(granted))),
             acquire_response::Result::Held(held) => AcquireOutcome::Held(held.into()),
@@ -276,10 +221,8 @@ impl<'a> AcquireCall<'a> {
             acquire_response::Result::Ended(ended) => AcquireOutcome::GrantEnded(ended.reason()),
             acquire_response::Result::WaitEnded(_) => {
                 let now = self.inner.clock.now();
-                self.outage_started_at = now;
-                // The node rounds down, so a remainder of about a millisecond is not worth another attempt.
-                let remaining = self.wait_deadline.map_or(ATTEMPT_WAIT_MAX, |end| end.since(now));
-                if remaining >= Duration::from_millis(2) {
+                self.deadlines.on_progress(now);
+                if self.deadlines.has_wait_left(now) {
                     return Ok(NextStep::RetryAfter(Duration::ZERO));
                 }
                 AcquireOutcome::TimedOut
@@ -312,18 +255,13 @@ impl<'a> AcquireCall<'a> {
         Ok(NextStep::RetryAfter(self.retry_state.record_retryable_error(stream, retry, is_new)))
     }
 
-    /// Returns the pause for a wait that has reached a rate limit. The node is healthy, so the wait continues until the
-    /// caller's own deadline.
+    /// Returns the pause for a wait that has reached a rate limit.
     fn throttle_wait(&mut self, delay: Duration, message: &str) -> Duration {
         if !std::mem::replace(&mut self.has_logged_rate_limit, true) {
             tracing::warn!(names = self.spec.format_names(), error = message, "a rate limit delays an acquire");
         }
-        let now = self.inner.clock.now();
-        let pause = self.wait_deadline.map_or(delay, |end| delay.min(end.since(now)));
         self.retry_state.reset();
-        self.retry_deadline = self.wait_deadline;
-        self.outage_started_at = now.after(pause);
-        pause
+        self.deadlines.on_rate_limit(self.inner.clock.now(), delay)
     }
 
     /// Cancels the request after the caller's deadline has passed. If the request is a conversion (an upgrade or

@@ -4,5 +4,6 @@
 
 pub(crate) mod builder;
 pub(crate) mod call;
+mod deadlines;
 pub(crate) mod execute;
 pub(crate) mod request;
