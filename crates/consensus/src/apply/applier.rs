@@ -1,14 +1,6 @@
 //! Applies committed entries to the state. This is the node's implementation of openraft's state machine.
 //!
-//! These optimizations were rejected. Factors give their throughput relative to this code, on two cores.
-//!
-//! - Followers yield while applying: 1.13x to 1.28x, but heartbeats are late, and p99 latency rises from 18.7 to 22.8
-//!   ms.
-//! - Followers acknowledge an entry before applying the previous one: 0.92x.
-//! - Followers apply on a dedicated thread: 0.73x with 16 clients.
-//! - `block_in_place` for large entries: 0.67x to 0.75x.
-//! - Decoding without bincode's size limit: 1.02x.
-//! - Deadlines in a ring buffer: 3 % fewer instructions per lock, but 4 % more when a lock passes to a waiter.
+//! Entries are applied inline, without yielding. A thread of their own is slower, and yielding delays heartbeats.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;

@@ -1,11 +1,6 @@
 //! The network layer for openraft: pipelined appends, votes and chunked snapshots.
 //!
-//! Rejected optimizations, with their throughput relative to this code on two cores:
-//!
-//! - Plain frames instead of gRPC: 0.98 to 1.16, at the cost of a second protocol.
-//! - Notifying followers immediately that a large entry is committed: 0.87. It may help with one machine per node.
-//! - Sending entries to the second follower only every 10 ms: 1.0 to 1.15, with a quarter fewer system calls. A slow
-//!   sync on either of the other nodes would then delay the commit.
+//! Every follower receives an entry at once, so that one slow sync does not delay the commit.
 
 use std::future::Future;
 use std::io::Read;

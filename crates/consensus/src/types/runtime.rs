@@ -1,11 +1,6 @@
 //! The async runtime of a node: openraft's runtime adapter, and the functions that spawn tasks.
 //!
-//! Rejected optimizations, with their throughput relative to this code on two cores:
-//!
-//! - Dedicated cores, priorities or time slices for nodes, roles or the log thread: 0.8 to 1.2, within the noise.
-//! - A separate runtime for Raft: 1.1 with one client, 0.9 to 0.95 with 64.
-//! - tokio without its LIFO slot: 0.8. Its single-threaded scheduler: 0.9 to 1.04.
-//! - Custom channels around openraft: 0.98 to 1.01, despite 9 % fewer instructions.
+//! Raft shares one runtime with the APIs, because a separate one is slower under load.
 
 use std::cell::Cell;
 use std::convert::Infallible;

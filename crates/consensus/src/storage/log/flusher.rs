@@ -2,12 +2,6 @@
 //!
 //! If no fsync is in progress, an append starts one immediately. Appends that arrive during an fsync share the next
 //! one.
-//!
-//! Rejected optimizations, with their throughput relative to this code on two cores:
-//!
-//! - Writing short entries without waking a thread: 0.93 to 1.07 on followers only, 0.87 on all nodes.
-//! - Delaying the leader's write until the entry has been sent to the followers: 0.79 to 0.94, or 1.2 for contended
-//!   locks.
 
 use std::io;
 use std::sync::Arc;
