@@ -7,7 +7,6 @@ import contextlib
 import errno
 import os
 import resource
-import secrets
 import signal
 import subprocess
 from collections.abc import Awaitable
@@ -16,7 +15,8 @@ from functools import partial
 from pathlib import Path
 from typing import Callable
 
-from launcher.processes import kill, output, start_logged
+from launcher.processes import output, start_logged
+from launcher.slowdowns import delay_syncs, limit_cpu
 
 from .node import SCRATCH, Node, until
 from .systems import System
@@ -25,11 +25,8 @@ from .systems import System
 OVERSIZED = "meta length > 1400"
 ONE_IN_TEN = "numgen random mod 10 == 0"
 # 100 times the millisecond that a sync takes on a cloud SSD.
-SYNC_DELAY_US = 100_000
-# Leasehold writes its log with pwritev2 and RWF_DSYNC.
-SYNC_CALLS = "fsync,fdatasync,pwritev2"
-# In each period of 100 ms.
-CPU_QUOTA_US = 1000
+SYNC_DELAY_MS = 100
+CPU_PERCENT = 1
 DOWNTIME_S = 3
 
 
@@ -108,10 +105,7 @@ async def fill_disk(target: Target) -> None:
 
 
 async def slow_disk(target: Target) -> None:
-    # A cgroup only limits the rate of writes, which adds no latency under a light load.
-    trace = SCRATCH / "syncs.log"
-    flags = f"-f -p {target.node.process.pid} -s 0 -e trace={SYNC_CALLS} -e inject={SYNC_CALLS}:delay_enter={SYNC_DELAY_US}"
-    await start_logged(trace, "strace", *flags.split())
+    trace = await delay_syncs(target.node, SYNC_DELAY_MS, target.cleanup)
     await until("ten syncs are delayed", lambda: trace.read_text().count("(DELAYED)") >= 10)
 
 
@@ -129,17 +123,7 @@ async def freeze(target: Target) -> None:
 
 
 async def starve_cpu(target: Target) -> None:
-    """Makes the node share 1 % of a core with a busy loop."""
-    is_v2 = Path("/sys/fs/cgroup/cgroup.controllers").exists()
-    group = Path("/sys/fs/cgroup", "" if is_v2 else "cpu", f"leasehold-sick-node-{secrets.token_hex(4)}")
-    group.mkdir()
-    target.cleanup.callback(group.rmdir)
-    for process in (target.node.process, await start_logged(SCRATCH / "busy.log", "sh", "-c", "while :; do :; done")):
-        target.cleanup.push_async_callback(kill, process)
-        (group / "cgroup.procs").write_text(str(process.pid))
-    quota = group / ("cpu.max" if is_v2 else "cpu.cfs_quota_us")
-    quota.write_text(str(CPU_QUOTA_US))
-    target.cleanup.callback(quota.write_text, "max" if is_v2 else "-1")
+    group = await limit_cpu(target.node, CPU_PERCENT, target.cleanup)
     await until("the node is throttled", lambda: "nr_throttled 0\n" not in (group / "cpu.stat").read_text())
 
 
