@@ -11,7 +11,7 @@ from pathlib import Path
 
 from harness.checks import Failure, Hang, until
 from harness.cluster import Cluster
-from launcher.cluster import Address, free_addresses
+from launcher.cluster import Address, reserve_addresses
 from launcher.processes import kill, start_logged
 
 from .rows import SYSTEMS
@@ -79,7 +79,7 @@ class Servers:
         self._nodes[server] = [(node.process, node.log) for node in cluster.nodes]
 
     async def _start_redis(self, server: str, binary: str) -> None:
-        self._addresses[server] = free_addresses(len(NODES) if server == "Redlock" else 1)
+        self._addresses[server] = reserve_addresses(len(NODES) if server == "Redlock" else 1)
         durable = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
         for host, port in self._addresses[server]:
             (directory := self._directory / f"{server}-{port}").mkdir()
@@ -87,7 +87,7 @@ class Servers:
         await self._wait(server, is_listening)
 
     async def _start_etcd(self, server: str, binary: str) -> None:
-        addresses = free_addresses(2 * len(NODES))
+        addresses = reserve_addresses(2 * len(NODES))
         self._addresses[server], peers = addresses[::2], addresses[1::2]
         members = ",".join(f"{node}=http://{peers[node]}" for node in NODES)
         for node in NODES:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import atexit
 import contextlib
 import json
 import os
@@ -32,7 +33,18 @@ class Address(NamedTuple):
         return f"{self.ip}:{self.port}"
 
 
-def free_addresses(count: int, ip: str = "127.0.0.1") -> list[Address]:
+def reserve_addresses(count: int) -> list[Address]:
+    """Returns ports on 127.0.0.1 that stay bound until this process exits. On Linux, a server with SO_REUSEADDR can listen on them."""
+    sockets = [socket.socket() for _ in range(count)]
+    for reserved in sockets:
+        reserved.bind(("127.0.0.1", 0))
+        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        atexit.register(reserved.close)
+    return [Address(*reserved.getsockname()) for reserved in sockets]
+
+
+def free_addresses(count: int, ip: str) -> list[Address]:
+    """The ports are not reserved, so `ip` must be a loopback address that no other program uses."""
     with contextlib.ExitStack() as bound:
         return [Address(*bound.enter_context(socket.create_server((ip, 0))).getsockname()) for _ in range(count)]
 
