@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import functools
 import shutil
 import sys
 from collections.abc import Callable
 from pathlib import Path
 
-from . import ecosystems, manual, rust, typescript
+from . import ecosystems, fields, manual, rust, self_test, typescript
 from .tools import ROOT, Skipped, run
 
 # Each takes the checkout of the release, and returns the incompatible changes.
@@ -19,6 +20,9 @@ CHECKS: dict[str, Callable[[Path], list[str]]] = {
     "python": ecosystems.compare_python,
     "typescript": typescript.compare,
     "manual": manual.compare,
+    "http": functools.partial(fields.compare_schema, fields.OPENAPI),
+    "output": fields.compare_output,
+    "chart": functools.partial(fields.compare_schema, fields.CHART_SCHEMA),
 }
 
 
@@ -47,6 +51,8 @@ def main(names: list[str]) -> int:
     is_broken = False
     for name in names or CHECKS:
         try:
+            if name in self_test.EXAMPLES:
+                self_test.require_detection(name, CHECKS[name])
             changes = CHECKS[name](check_out(commit))
         except Skipped as reason:
             print(f"SKIPPED: the interface {name} is not compared: {reason}", flush=True)
