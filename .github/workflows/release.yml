@@ -15,6 +15,9 @@ jobs:
       GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/checkout@v4
+        with:
+          # The check of the .deb upgrades from the last release.
+          fetch-depth: 0
       # For the profile-guided build.
       - run: rustup component add llvm-tools
       - run: python3 deploy/package --tag "$GITHUB_REF_NAME" --out packages
