@@ -32,7 +32,7 @@ jobs:
           - seeded-bugs
           - instruction-counts
           - failpoints
-          - chaos
+          - nemesis
           - model-check
           - fuzz
           - waiters
@@ -67,4 +67,4 @@ jobs:
           name: ${{ matrix.tier }}
           path: |
             target/evidence
-            target/chaos
+            target/nemesis

@@ -9,13 +9,13 @@ use leasehold_platform::token::AccessToken;
 const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Builds a change that grants a principal access to all namespaces.
-pub(crate) fn grant_access_change(name: &str, token: &AccessToken, role: AccessRole) -> AccessChange {
+pub fn grant_access_change(name: &str, token: &AccessToken, role: AccessRole) -> AccessChange {
     let (name, token_sha256) = (name.to_owned(), token.sha256().to_vec());
     AccessChange::Grant(GrantAccess { name, token_sha256, role: role.into(), namespaces: vec!["*".to_owned()] })
 }
 
 /// Applies a change, retrying until the cluster responds. Returns an error only if the change is rejected.
-pub(crate) async fn change_access_with_retry(options: &ClientOptions, change: AccessChange) -> Result<(), String> {
+pub async fn change_access_with_retry(options: &ClientOptions, change: AccessChange) -> Result<(), String> {
     let mut outcome_unknown = false;
     loop {
         match change_access(options, change.clone()).await {

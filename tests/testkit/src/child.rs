@@ -13,7 +13,7 @@ use crate::clock::Moment;
 ///
 /// The variables that describe the running package are removed. The build script of `ring` tracks them, so everything
 /// that depends on `ring` would be rebuilt, and then rebuilt again by the next cargo invocation.
-pub(crate) fn cargo_command() -> std::process::Command {
+pub fn cargo_command() -> std::process::Command {
     let mut cargo = std::process::Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
@@ -26,11 +26,11 @@ pub(crate) fn cargo_command() -> std::process::Command {
 }
 
 /// Set for the tests that [`optimized_cargo_command`] runs, so that they build their nodes the same way.
-pub(crate) const OPTIMIZED_VARIABLE: &str = "LEASEHOLD_TEST_OPTIMIZED";
+pub const OPTIMIZED_VARIABLE: &str = "LEASEHOLD_TEST_OPTIMIZED";
 
 /// Like [`cargo_command`], but with the alias that optimizes the state machine, which makes the long tiers up to five
 /// times faster. The command must run in a checkout.
-pub(crate) fn optimized_cargo_command() -> std::process::Command {
+pub fn optimized_cargo_command() -> std::process::Command {
     let mut cargo = cargo_command();
     cargo.arg("optimized").env(OPTIMIZED_VARIABLE, "1");
     cargo
@@ -38,7 +38,7 @@ pub(crate) fn optimized_cargo_command() -> std::process::Command {
 
 /// Runs `command` in its own process group and kills the whole group afterwards. Returns the exit status (`None` on
 /// timeout) and the elapsed time.
-pub(crate) async fn run_with_timeout(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Duration)> {
+pub async fn run_with_timeout(command: &mut Command, limit: Duration) -> Result<(Option<ExitStatus>, Duration)> {
     let started = Moment::now();
     command.stdin(std::process::Stdio::null()).process_group(0).kill_on_drop(true);
     let spawned = command.spawn();

@@ -1,9 +1,13 @@
-//! Access to the system clocks. No other module of the test kit reads them.
+//! Access to the system clocks. No other module of the test rigs reads them.
 
 use std::fmt;
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+
+/// Reads the time since the start of the simulation, which sets this before it runs.
+pub static SIMULATED_TIME: OnceLock<fn() -> Duration> = OnceLock::new();
 
 /// A point in time, in nanoseconds on `CLOCK_BOOTTIME`, which all processes of a run share.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -15,7 +19,8 @@ impl Moment {
     #[must_use]
     pub fn now() -> Self {
         if leasehold_platform::simulation::is_running() {
-            return Self(u64::try_from(crate::sim::elapsed().as_nanos()).unwrap_or(u64::MAX));
+            let elapsed = SIMULATED_TIME.get().expect("the simulation has set its clock");
+            return Self(u64::try_from(elapsed().as_nanos()).unwrap_or(u64::MAX));
         }
         let now = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
         Self(now.tv_sec.unsigned_abs() * 1_000_000_000 + now.tv_nsec.unsigned_abs())

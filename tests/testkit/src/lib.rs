@@ -3,37 +3,34 @@
 //! - [`cluster`] runs processes of the real binary. [`workload`] drives them through the client library and records
 //!   every call against a shared clock ([`history`]). [`dump`] reads the nodes' logs afterwards.
 //! - [`checker`] checks histories and logs against the invariants in docs/correctness.md.
-//! - [`sim`] runs whole nodes on one thread, with a simulated network, disks and clocks.
-//! - [`chaos`] injects faults into real processes, on a schedule derived from a seed. [`disk`], [`corruption`] and
-//!   [`failpoints`] inject faults into a single node.
-//! - [`failover`] measures the outage after a leader failure, and [`heal`] measures recovery from a lost disk.
-//!   [`percentiles`] summarizes the measured durations.
-//! - [`clients`] runs third-party clients of other systems.
-//! - [`seeded`] breaks one rule of the product at a time, to verify that the tests catch it.
-//! - [`evidence`] runs the tests that are too slow for every commit, in slices.
+//! - [`disk`], [`corruption`] and [`failpoints`] inject faults into a single node.
+//! - [`third_party`] runs the clients of other systems.
+//!
+//! The kit depends on neither `consensus` nor `frontend`, so that an edit there does not rebuild the system tests.
 
-mod access_changes;
-pub mod chaos;
+pub mod access_changes;
 pub mod checker;
-mod child;
-pub mod clients;
+pub mod child;
 pub mod clock;
 pub mod cluster;
 pub mod corruption;
-mod cpu;
 pub mod disk;
 pub mod dump;
-pub mod evidence;
-pub mod failover;
 pub mod failpoints;
-pub mod heal;
 pub mod history;
-mod load;
 pub mod percentiles;
-pub mod seeded;
-pub mod sim;
-mod token_audit;
+pub mod phase;
+pub mod third_party;
+pub mod token_audit;
 pub mod workload;
+
+use std::path::{Path, PathBuf};
+
+/// Returns the root of the workspace that this program was built from.
+#[must_use]
+pub fn workspace_root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
 
 /// Reports a skipped test. Writes directly to stderr because the test harness captures the output of passing tests.
 pub fn report_skipped(reason: &str) {

@@ -6,14 +6,14 @@ use leasehold_client::{Acquisition, Client, ClientOptions, Token, Wait};
 
 /// Tracks the fencing tokens of one client's successive grants.
 #[derive(Debug, Default)]
-pub(crate) struct TokenAudit {
-    pub(crate) grant_count: u64,
+pub struct TokenAudit {
+    pub grant_count: u64,
     last_token: Option<Token>,
 }
 
 impl TokenAudit {
     /// Records the next token. Returns a violation if it is not greater than the previous one.
-    pub(crate) fn record(&mut self, token: Token) -> Option<String> {
+    pub fn record(&mut self, token: Token) -> Option<String> {
         self.grant_count += 1;
         let last = self.last_token.replace(token)?;
         (last >= token).then(|| format!("C2: token {token} was given out after {last}"))
@@ -22,7 +22,7 @@ impl TokenAudit {
 
 /// Acquires a lock for an hour. Uses a fresh client, so that no client state depends on data that the nodes may have
 /// lost.
-pub(crate) async fn acquire_token(options: &ClientOptions, name: &str) -> Option<Token> {
+pub async fn acquire_token(options: &ClientOptions, name: &str) -> Option<Token> {
     let client = Client::connect(options.clone()).await.ok()?;
     let acquisition = client.raw([name]).ttl(Duration::from_secs(3_600)).run(Wait::Try).await;
     client.close();

@@ -8,8 +8,8 @@ use leasehold_client::{
     Client, ClientOptions, Error, Guard, Leader, LockSpec, Loss, LossReason, Token, TryAcquire, UpgradeFailure, Wait,
     WatchItem, WatchTarget,
 };
+use leasehold_system_tests::{acquire_cluster_permit, test_seed};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
-use leasehold_tests::{acquire_cluster_permit, test_seed};
 use tokio::time::timeout;
 
 async fn start_cluster(test: &str, nodes: u64) -> Result<Cluster> {

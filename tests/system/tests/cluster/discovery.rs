@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions, Guard};
+use leasehold_system_tests::{acquire_cluster_permit, test_seed};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
-use leasehold_tests::{acquire_cluster_permit, test_seed};
 use tokio::time::timeout;
 
 const TTL: Duration = Duration::from_secs(5);

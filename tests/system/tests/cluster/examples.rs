@@ -3,8 +3,8 @@
 use std::process::{Command, Output};
 
 use anyhow::{Result, ensure};
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, client_example_binary};
-use leasehold_tests::acquire_cluster_permit;
 
 async fn run_example(example: &'static str, cluster: &Cluster) -> Result<String> {
     let endpoints = cluster.endpoints().join(",");

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use leasehold_client::{Client, ClientOptions};
+use leasehold_system_tests::{TestRun, acquire_cluster_permit, test_seed};
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C5, C6, C7, C8, C9, C11, C12};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
-use leasehold_tests::{TestRun, acquire_cluster_permit, test_seed};
 
 /// Longer than the longest TTL in the workload.
 const PAUSE_DURATION: Duration = Duration::from_millis(2_500);

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Wait};
+use leasehold_system_tests::{acquire_cluster_permit, test_seed};
 use leasehold_testkit::checker::Invariant::C10;
 use leasehold_testkit::checker::{Report, Resource, check_fencing};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions};
-use leasehold_tests::{acquire_cluster_permit, test_seed};
 
 const ROUNDS: u64 = 3;
 

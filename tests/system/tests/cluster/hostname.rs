@@ -9,8 +9,8 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use leasehold_client::{Client, ClientOptions, transfer_leader};
 use leasehold_platform::names::{Resolve, ResolveError};
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, Proxy, eventually, free_port};
-use leasehold_tests::acquire_cluster_permit;
 
 const PROXY_IPS: [Ipv4Addr; 3] =
     [Ipv4Addr::new(127, 0, 0, 2), Ipv4Addr::new(127, 0, 0, 3), Ipv4Addr::new(127, 0, 0, 4)];

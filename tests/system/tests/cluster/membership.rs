@@ -4,11 +4,11 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions};
+use leasehold_system_tests::{TestRun, acquire_cluster_permit};
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
 use leasehold_testkit::cluster::{
     CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitOrCondition, eventually, leasehold_binary,
 };
-use leasehold_tests::{TestRun, acquire_cluster_permit};
 
 const EXIT_REJECTED: i32 = 65;
 

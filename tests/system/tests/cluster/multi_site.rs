@@ -6,8 +6,8 @@ use anyhow::{Context, Error, Result, ensure};
 use leasehold_client::{Client, ClientOptions, transfer_leader};
 use leasehold_platform::tls::ClusterSecret;
 use leasehold_proto::v1::StatusResponse;
-use leasehold_testkit::clients::{RespConnection, encode_resp_command};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, dialer_from_secret, eventually};
+use leasehold_testkit::third_party::{RespConnection, encode_resp_command};
 
 const ROUND_TRIP: Duration = Duration::from_millis(300);
 

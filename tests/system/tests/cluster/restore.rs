@@ -4,10 +4,10 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions, Token};
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::{
     CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitOrCondition, eventually, leasehold_binary,
 };
-use leasehold_tests::acquire_cluster_permit;
 
 const EXIT_REJECTED: i32 = 65;
 const EXIT_UNAVAILABLE: i32 = 69;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions};
+use leasehold_system_tests::{TestRun, acquire_cluster_permit, test_seed};
 use leasehold_testkit::checker::Invariant::{C1, C2, C4, C6, C7, C11};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
-use leasehold_tests::{TestRun, acquire_cluster_permit, test_seed};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};

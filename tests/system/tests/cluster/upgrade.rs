@@ -6,9 +6,9 @@
 use anyhow::{Result, ensure};
 use leasehold_client::{Acquisition, Client, ClientOptions, Wait, raise_level};
 use leasehold_state_machine::LEVEL_MAX;
+use leasehold_system_tests::TestRun;
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C8, C9, C11, C12};
 use leasehold_testkit::cluster::{ClusterOptions, leasehold_binary};
-use leasehold_tests::TestRun;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_during_rolling_upgrade() -> Result<()> {

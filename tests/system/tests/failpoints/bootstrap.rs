@@ -82,7 +82,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
 
 async fn run_every_second_case(first: usize) -> Result<()> {
     let _permit = acquire_cluster_permit().await?;
-    let mut rng = StdRng::seed_from_u64(leasehold_tests::test_seed("survives_faults_in_new_cluster"));
+    let mut rng = StdRng::seed_from_u64(leasehold_system_tests::test_seed("survives_faults_in_new_cluster"));
     for (point, id, skipped_hits) in CASES.iter().skip(first).step_by(2) {
         for effect in choose_effects(point, &mut rng) {
             let result = bootstrap_with_fault(point, *id, *skipped_hits, effect).await;

@@ -5,10 +5,10 @@ use std::process::ExitStatus;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_failpoints::{Kind, POINTS};
+use leasehold_system_tests::TestRun;
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{ClusterOptions, ExitOrCondition, StatusClient};
 use leasehold_testkit::failpoints::FailpointClient;
-use leasehold_tests::TestRun;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};

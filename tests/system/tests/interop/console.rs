@@ -4,9 +4,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use leasehold_testkit::clients::{Program, tools};
+use leasehold_system_tests::acquire_all_cluster_permits;
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
-use leasehold_tests::acquire_all_cluster_permits;
+use leasehold_testkit::third_party::{Program, tools};
 
 const PASSWORD: &str = "of-the-operators";
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use leasehold_testkit::clients::Program;
 use leasehold_testkit::cluster::eventually;
+use leasehold_testkit::third_party::Program;
 
 /// Time allowed for a workload to make progress or to exit.
 pub(crate) const WORKLOAD_TIMEOUT: Duration = Duration::from_secs(90);

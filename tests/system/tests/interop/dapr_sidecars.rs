@@ -5,9 +5,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::{Program, RespConnection, tools};
+use leasehold_system_tests::{acquire_cluster_permit, code_blocks};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, free_port};
-use leasehold_tests::{acquire_cluster_permit, code_blocks};
+use leasehold_testkit::third_party::{Program, RespConnection, tools};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

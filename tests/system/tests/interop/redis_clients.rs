@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{ClientOptions, transfer_leader};
-use leasehold_testkit::clients::tools::{self, Launcher};
-use leasehold_testkit::clients::{Program, RedisServer, RespConnection};
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, leasehold_binary};
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_testkit::third_party::tools::{self, Launcher};
+use leasehold_testkit::third_party::{Program, RedisServer, RespConnection};
 
 use crate::checker::{Hold, check_holds, collect_holds};
 use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};

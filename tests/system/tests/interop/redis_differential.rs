@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::{RedisServer, RespConnection, encode_resp_command, tools};
+use leasehold_system_tests::{acquire_cluster_permit, test_seed};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
-use leasehold_tests::{acquire_cluster_permit, test_seed};
+use leasehold_testkit::third_party::{RedisServer, RespConnection, encode_resp_command, tools};
 
 use crate::differential::generate::{Command, CommandGenerator, Step};
 use crate::differential::known_differences::KnownDifference;

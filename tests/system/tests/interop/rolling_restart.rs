@@ -5,10 +5,10 @@
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions};
-use leasehold_testkit::clients::tools::{self, Launcher};
-use leasehold_testkit::clients::{Program, RedisServer, RespConnection};
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::{Cluster, eventually};
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_testkit::third_party::tools::{self, Launcher};
+use leasehold_testkit::third_party::{Program, RedisServer, RespConnection};
 
 use crate::contention::{WORKLOAD_TIMEOUT, wait_for_holds};
 use crate::redis_clients::{SENTINEL_MASTER, options_with_redis, redis_addresses, sentinel_master};

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result, ensure};
 use leasehold_platform::tls::{ClusterSecret, ca_certificates_pem};
-use leasehold_testkit::clients::Program;
-use leasehold_testkit::clients::tools::{self, Launcher};
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, free_port};
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_testkit::third_party::Program;
+use leasehold_testkit::third_party::tools::{self, Launcher};
 use tempfile::TempDir;
 
 const STORE_NAME: &str = "lockstore";

@@ -1,9 +1,9 @@
 //! Runs the transport suite of tests/clients, which tests all five clients through a faulty proxy.
 
 use anyhow::{Result, ensure};
-use leasehold_testkit::clients::tools;
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_testkit::third_party::tools;
 use tokio::process::Command;
 
 /// Takes longer than 5 s: it runs every scenario in every language.

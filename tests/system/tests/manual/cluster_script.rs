@@ -5,7 +5,7 @@ use std::process::{Command, Output};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{LOCAL_CLUSTER_PORTS, free_port_block, leasehold_binary};
-use leasehold_testkit::seeded::workspace_root;
+use leasehold_testkit::workspace_root;
 use tempfile::TempDir;
 
 struct ClusterScript {

@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_tests::transcript::IdMap;
-use leasehold_tests::{CodeBlock, DevNode, code_blocks};
+use leasehold_system_tests::transcript::IdMap;
+use leasehold_system_tests::{CodeBlock, DevNode, code_blocks};
 
 fn is_curl_installed() -> bool {
     let is_installed = Command::new("curl").arg("--version").output().is_ok();

@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_testkit::seeded::workspace_root;
+use leasehold_testkit::workspace_root;
 
 /// Runs a tool and returns whether it succeeded, along with its output. If the tool is not installed, reports
 /// `skip_reason` and returns `None`.

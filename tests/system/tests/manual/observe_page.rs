@@ -1,7 +1,7 @@
 //! Runs the commands of docs/observe.md against `leasehold dev`, and checks the columns of the tables that they print.
 
 use anyhow::{Result, ensure};
-use leasehold_tests::{DevNode, code_blocks};
+use leasehold_system_tests::{DevNode, code_blocks};
 
 /// Returns the words of each header line. The rows are not compared, because their counts and times vary.
 fn table_headers(output: &str) -> Vec<Vec<&str>> {

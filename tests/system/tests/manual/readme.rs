@@ -4,10 +4,10 @@ use std::io::Read;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, ensure};
+use leasehold_system_tests::transcript::IdMap;
+use leasehold_system_tests::{DevNode, code_blocks, lock_default_ports, programs};
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_testkit::seeded::workspace_root;
-use leasehold_tests::transcript::IdMap;
-use leasehold_tests::{DevNode, code_blocks, lock_default_ports, programs};
+use leasehold_testkit::workspace_root;
 use serde_json::{Deserializer, Value};
 
 /// Returns the code block that follows the line starting with `prefix`.

@@ -4,9 +4,9 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::tools;
-use leasehold_testkit::seeded::workspace_root;
-use leasehold_tests::{CodeBlock, DevNode, code_blocks, transcript::IdMap};
+use leasehold_system_tests::{CodeBlock, DevNode, code_blocks, transcript::IdMap};
+use leasehold_testkit::third_party::tools;
+use leasehold_testkit::workspace_root;
 
 /// The hosts used in the documentation. All of them map to the single dev node.
 const DOCUMENTED_HOSTS: [&str; 3] = ["10.0.0.1", "10.0.0.2", "10.0.0.3"];

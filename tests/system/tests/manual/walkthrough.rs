@@ -11,11 +11,11 @@ use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
+use leasehold_system_tests::acquire_cluster_permit;
+use leasehold_system_tests::transcript::{Block, IdMap, Terminal, parse_blocks};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{LOCAL_CLUSTER_PORTS, free_port_block, leasehold_binary};
-use leasehold_testkit::seeded::workspace_root;
-use leasehold_tests::acquire_cluster_permit;
-use leasehold_tests::transcript::{Block, IdMap, Terminal, parse_blocks};
+use leasehold_testkit::workspace_root;
 use tempfile::TempDir;
 
 /// Time allowed for retrying a code block marked `sh again`, which is rerun until its output matches.

@@ -124,7 +124,7 @@ impl Report {
     }
 
     /// Returns how often the run reached each of the situations that the checks depend on.
-    pub(crate) fn cases(&self) -> &BTreeMap<&'static str, u64> {
+    pub fn cases(&self) -> &BTreeMap<&'static str, u64> {
         &self.cases
     }
 

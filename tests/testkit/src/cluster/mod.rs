@@ -12,7 +12,7 @@ mod status;
 
 pub use binary::{client_example_binary, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
 pub use node::{Node, last_lines};
-pub(crate) use node::{dump_raft_log, send_signal};
+pub use node::{dump_raft_log, send_signal};
 pub use ports::{LOCAL_CLUSTER_PORTS, free_port, free_port_block};
 pub use proxy::Proxy;
 pub use status::{StatusClient, eventually};

@@ -253,7 +253,7 @@ impl Node {
 }
 
 /// Runs `leasehold debug log` on the data directory of a stopped node, saves the output to `path` and parses it.
-pub(crate) fn dump_raft_log(binary: &Path, id: u64, data: &Path, path: &Path, others: &[NodeLog]) -> Result<NodeLog> {
+pub fn dump_raft_log(binary: &Path, id: u64, data: &Path, path: &Path, others: &[NodeLog]) -> Result<NodeLog> {
     let mut command = Command::new(binary);
     command.args(["debug", "log", "--data-dir"]).arg(data);
     let output = command.stdin(Stdio::null()).stdout(File::create(path)?).output()?;
@@ -268,7 +268,7 @@ pub fn last_lines(text: &str, count: usize) -> String {
     lines[lines.len().saturating_sub(count)..].join("\n")
 }
 
-pub(crate) fn send_signal(child: &Child, signal: Signal) -> Result<()> {
+pub fn send_signal(child: &Child, signal: Signal) -> Result<()> {
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw).context("a child has a pid")?;
     Ok(kill_process(pid, signal)?)
 }

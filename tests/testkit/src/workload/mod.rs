@@ -7,7 +7,7 @@ mod raw_grpc;
 mod wire_recorder;
 mod worker;
 
-pub(crate) use raw_grpc::ConnectionPool;
+pub use raw_grpc::ConnectionPool;
 pub use raw_grpc::run_raw_grpc_client;
 pub use wire_recorder::WireRecorder;
 
@@ -119,7 +119,7 @@ pub fn is_raw_grpc_client(index: u32) -> bool {
 
 /// Disables the leader preference of odd-numbered clients. They stay on a random node, so followers also serve sessions
 /// and waits.
-pub(crate) fn spread_over_nodes(options: ClientOptions, number: u32) -> ClientOptions {
+pub fn spread_over_nodes(options: ClientOptions, number: u32) -> ClientOptions {
     if number.is_multiple_of(2) { options } else { options.without_leader_preference() }
 }
 

@@ -59,14 +59,14 @@ impl WireRecorder {
     }
 
     /// Records a sent operation and returns its sequence number.
-    pub(crate) fn record_request(&self, sent_at: Moment, operation: Operation) -> u64 {
+    pub fn record_request(&self, sent_at: Moment, operation: Operation) -> u64 {
         let mut sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);
         sends.push(SentOperation { sent_at, operation, response: None, abandoned_at: None });
         sends.len() as u64 - 1
     }
 
     /// Records the response to the operation with this sequence number.
-    pub(crate) fn record_response(&self, number: u64, at: Moment, answer: Answer) {
+    pub fn record_response(&self, number: u64, at: Moment, answer: Answer) {
         if matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(_)) })) {
             self.grant_count.fetch_add(1, Ordering::Relaxed);
         }
@@ -79,7 +79,7 @@ impl WireRecorder {
     }
 
     /// Records that the client stopped waiting for the response to this operation.
-    pub(crate) fn record_abandoned(&self, number: u64, at: Moment) {
+    pub fn record_abandoned(&self, number: u64, at: Moment) {
         let mut sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(send) = usize::try_from(number).ok().and_then(|number| sends.get_mut(number)) {
             send.abandoned_at.get_or_insert(at);

@@ -1,4 +1,4 @@
-//! Reassembles a cluster's complete log from the segment files of its nodes. Chaos runs use it to check a history that
+//! Reassembles a cluster's complete log from the segment files of its nodes. The nemesis uses it to check a history that
 //! the nodes have compacted.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -5,7 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::Program;
+use leasehold_testkit::third_party::Program;
 use serde_json::Value;
 
 /// One period during which a program held a lock. Times are `CLOCK_MONOTONIC` readings in nanoseconds.

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_client::{Client, ClientOptions};
-use leasehold_testkit::clients::{Program, RedisServer, RespConnection, tools};
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, Proxy, eventually, leasehold_binary};
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_testkit::third_party::{Program, RedisServer, RespConnection, tools};
 
 use crate::contention::WORKLOAD_TIMEOUT;
 use crate::redis_clients::options_with_redis;

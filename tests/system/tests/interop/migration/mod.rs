@@ -12,10 +12,10 @@ use anyhow::{Context, Result, bail, ensure};
 use leasehold_client::{
     Acquisition, Client, ClientOptions, LossReason, OwningSide, RedisMove, Renewed, SetRedisMoveRequest, Wait,
 };
-use leasehold_testkit::clients::tools::{self, Launcher};
-use leasehold_testkit::clients::{Program, RespConnection};
+use leasehold_system_tests::{acquire_cluster_permit, programs};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
-use leasehold_tests::{acquire_cluster_permit, programs};
+use leasehold_testkit::third_party::tools::{self, Launcher};
+use leasehold_testkit::third_party::{Program, RespConnection};
 
 use self::holds::{Violations, find_violations};
 use self::page::{PASSWORD, PREPARE, Page, USER};

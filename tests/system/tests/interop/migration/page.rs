@@ -4,10 +4,10 @@ use std::fs;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::tools::{self, Launcher};
-use leasehold_testkit::clients::{Program, RedisServer};
+use leasehold_system_tests::{CodeBlock, code_blocks};
 use leasehold_testkit::cluster::{ClusterOptions, free_port, leasehold_binary};
-use leasehold_tests::{CodeBlock, code_blocks};
+use leasehold_testkit::third_party::tools::{self, Launcher};
+use leasehold_testkit::third_party::{Program, RedisServer};
 use tempfile::TempDir;
 
 use crate::secured::SecuredCluster;

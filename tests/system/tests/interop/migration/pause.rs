@@ -4,10 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use leasehold_testkit::clients::RespConnection;
+use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::Proxy;
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_testkit::third_party::RespConnection;
 use tokio::process::Command;
 
 use super::page::{PASSWORD, Page, USER};

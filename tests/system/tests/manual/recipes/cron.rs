@@ -6,8 +6,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use leasehold_system_tests::DevNode;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually, free_port_block, leasehold_binary};
-use leasehold_tests::DevNode;
 
 use super::host::{Host, wait_for_first_to_print};
 use super::page::{CRON_HEADING, Recipe};

@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use leasehold_tests::DevNode;
-use leasehold_tests::transcript::IdMap;
+use leasehold_system_tests::DevNode;
+use leasehold_system_tests::transcript::IdMap;
 
 use super::host::Host;
 use super::page::{DEPLOY_HEADING, Recipe};

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use anyhow::{Context, Result};
+use leasehold_system_tests::DevNode;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
-use leasehold_tests::DevNode;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 /// A process group that is killed on drop.

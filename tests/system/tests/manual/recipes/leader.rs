@@ -7,9 +7,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::tools::{self, Launcher};
+use leasehold_system_tests::{DevNode, programs};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
-use leasehold_tests::{DevNode, programs};
+use leasehold_testkit::third_party::tools::{self, Launcher};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::host::{Host, wait_for_first_to_print, wait_for_waiters};

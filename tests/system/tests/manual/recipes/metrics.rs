@@ -1,7 +1,7 @@
 //! Tests the recipe for lock metrics.
 
 use anyhow::{Result, ensure};
-use leasehold_tests::{DevNode, programs};
+use leasehold_system_tests::{DevNode, programs};
 
 use super::host::Host;
 use super::page::{METRICS_HEADING, Recipe};

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_tests::DevNode;
+use leasehold_system_tests::DevNode;
 use rustix::process::Signal;
 
 use super::host::{Host, wait_for_first_to_print, wait_for_waiters};

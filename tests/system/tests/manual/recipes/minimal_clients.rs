@@ -3,8 +3,8 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::tools;
-use leasehold_tests::DevNode;
+use leasehold_system_tests::DevNode;
+use leasehold_testkit::third_party::tools;
 
 use super::host::{Host, wait_for_waiters};
 use super::page::page_code_blocks;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::seeded::workspace_root;
-use leasehold_tests::{CodeBlock, code_blocks};
+use leasehold_system_tests::{CodeBlock, code_blocks};
+use leasehold_testkit::workspace_root;
 
 /// The recipe headings. Each recipe has its own test.
 pub(crate) const SCHEDULER_HEADING: &str = "One scheduler for several hosts";

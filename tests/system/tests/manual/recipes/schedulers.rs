@@ -5,8 +5,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use anyhow::{Result, ensure};
-use leasehold_testkit::clients::tools;
-use leasehold_tests::{DevNode, programs};
+use leasehold_system_tests::{DevNode, programs};
+use leasehold_testkit::third_party::tools;
 use rustix::process::Signal;
 
 use super::host::{Host, wait_for_first_to_print, wait_for_waiters};

@@ -9,9 +9,9 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clients::tools;
+use leasehold_system_tests::{DevNode, programs};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
-use leasehold_tests::{DevNode, programs};
+use leasehold_testkit::third_party::tools;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail, ensure};
 use leasehold_client::{Acquisition, Client, ClientOptions, Token, Wait};
 use leasehold_platform::net::Dialer;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, StatusClient, dialer_from_secret, eventually, leasehold_binary};
-use leasehold_testkit::seeded::workspace_root;
+use leasehold_testkit::workspace_root;
 use tempfile::TempDir;
 use tokio::time::timeout;
 

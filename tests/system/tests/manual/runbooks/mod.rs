@@ -18,8 +18,8 @@ mod maintenance;
 mod page;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::seeded::workspace_root;
-use leasehold_tests::acquire_cluster_permit;
+use leasehold_system_tests::acquire_cluster_permit;
+use leasehold_testkit::workspace_root;
 
 use deployment::Deployment;
 use page::{DEPLOYMENT_PAGE, OPERATIONS_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};

@@ -90,7 +90,7 @@ fn release_without_response_may_take_effect_any_time_after_send() {
 }
 
 /// The leader failed while the second call was in flight, so that call reported the effect of the first (found by seed
-/// 32 of the short chaos runs).
+/// 32 of the short nemesis runs).
 #[test]
 fn retried_release_may_take_effect_at_first_attempt() {
     let lost = || {

@@ -14,7 +14,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Keeps one shared connection per node, and opens dedicated connections on demand.
-pub(crate) struct ConnectionPool {
+pub struct ConnectionPool {
     dialer: Dialer,
     endpoints: Vec<String>,
     connect_timeout: Duration,
@@ -22,7 +22,7 @@ pub(crate) struct ConnectionPool {
 }
 
 impl ConnectionPool {
-    pub(crate) fn new(options: &ClientOptions) -> Self {
+    pub fn new(options: &ClientOptions) -> Self {
         Self {
             dialer: options.dialer.clone(),
             endpoints: options.endpoints.clone(),
@@ -31,22 +31,18 @@ impl ConnectionPool {
         }
     }
 
-    pub(crate) fn node_count(&self) -> usize {
+    pub fn node_count(&self) -> usize {
         self.endpoints.len()
     }
 
     /// Returns a stub for a node, on the shared connection or on a dedicated one that closes with the stub. Returns
     /// `None` if the node is unreachable.
-    pub(crate) async fn lock_service_client(
-        &self,
-        node: usize,
-        dedicated: bool,
-    ) -> Option<LockServiceClient<AuthChannel>> {
+    pub async fn lock_service_client(&self, node: usize, dedicated: bool) -> Option<LockServiceClient<AuthChannel>> {
         self.channel(node, dedicated).await.map(LockServiceClient::new)
     }
 
     /// Like `lock_service_client`, but returns a channel for any service.
-    pub(crate) async fn channel(&self, node: usize, dedicated: bool) -> Option<AuthChannel> {
+    pub async fn channel(&self, node: usize, dedicated: bool) -> Option<AuthChannel> {
         let cached = || self.shared_channels.lock().unwrap_or_else(PoisonError::into_inner).get(&node).cloned();
         let channel = match cached().filter(|_| !dedicated) {
             Some(channel) => channel,
@@ -60,7 +56,7 @@ impl ConnectionPool {
 
     /// Discards the shared connection to a node, so that the next call reconnects. A connection that got no response
     /// may be dead, and one that failed authentication has a revoked token.
-    pub(crate) fn evict(&self, node: usize) {
+    pub fn evict(&self, node: usize) {
         self.shared_channels.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
     }
 

@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use leasehold_client::{CancellationToken, ClientOptions};
 
 use self::client::RawGrpcClient;
-pub(crate) use self::connections::ConnectionPool;
+pub use self::connections::ConnectionPool;
 use self::task::ClientTask;
 use super::{RAW_GRPC_CLIENT_STRIDE, WorkloadOptions};
 use crate::history::RecordSink;
