@@ -1,4 +1,4 @@
-# A tag vVERSION becomes a release with everything that people download. The same by hand: python3 deploy/package
+# Publishes the packages for a tag vVERSION. To build them locally: python3 deploy/package
 name: release
 on:
   push:

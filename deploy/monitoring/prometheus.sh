@@ -1,16 +1,16 @@
 #!/usr/bin/env bash
-# Prometheus beside a local cluster (deploy/local/cluster.sh), with the alert rules of this folder.
+# Runs Prometheus for a local cluster (deploy/local/cluster.sh), with the alert rules in this directory.
 #
-#   prometheus.sh up       start it, and wait up to a minute until all nodes have answered it
-#   prometheus.sh down     end it; its data stays
-#   prometheus.sh alerts   the alerts that are pending or fire
+#   prometheus.sh up       start it, and wait up to a minute until it has scraped all nodes
+#   prometheus.sh down     stop it, and keep its data
+#   prometheus.sh alerts   list pending and firing alerts
 #   prometheus.sh query Q  the result of a query, as JSON
 #
 # Environment:
 #   LEASEHOLD_LOCAL_DIR, LEASEHOLD_LOCAL_PORT   as for cluster.sh
-#   LEASEHOLD_PROMETHEUS_DIR    data, configuration and log (default: prometheus in the folder of the cluster)
+#   LEASEHOLD_PROMETHEUS_DIR    data, configuration and log (default: prometheus in the cluster's directory)
 #   LEASEHOLD_PROMETHEUS_PORT   its port on 127.0.0.1 (default: 90 above the first port of the cluster)
-#   LEASEHOLD_SCRAPE_INTERVAL   how often it asks the nodes (default: 5s)
+#   LEASEHOLD_SCRAPE_INTERVAL   how often it scrapes the nodes (default: 5s)
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
@@ -29,7 +29,7 @@ usage() { sed -n '2,7s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 64; }
 need() {
     command -v "$1" >/dev/null 2>&1 && return
     say "============================================================"
-    say "MISSING: $1 is not installed, so nothing watches the cluster."
+    say "MISSING: $1 is not installed, so the cluster is not monitored."
     say "Debian and Ubuntu: apt-get install $2"
     say "============================================================"
     exit 69
@@ -75,22 +75,22 @@ up() {
     wanted=$(cat "$cluster/nodes")
     for ((tries = 0; tries < 300; tries++)); do
         # pid_of would fail until the child has executed Prometheus.
-        kill -0 "$(cat "$dir/pid")" 2>/dev/null || { tail -n 5 "$dir/prometheus.log" >&2; fail "it ended; its log is $dir/prometheus.log"; }
+        kill -0 "$(cat "$dir/pid")" 2>/dev/null || { tail -n 5 "$dir/prometheus.log" >&2; fail "Prometheus exited; its log is $dir/prometheus.log"; }
         case $(query 'sum(up{job="leasehold"})' 2>/dev/null) in
-            *"\"$wanted\"]"*) say "Prometheus watches $wanted nodes: http://$address/alerts"; return ;;
+            *"\"$wanted\"]"*) say "Prometheus monitors $wanted nodes: http://$address/alerts"; return ;;
         esac
         sleep 0.2
     done
-    say "Prometheus watches $wanted nodes, and not all of them answer: http://$address/targets"
+    say "Prometheus monitors $wanted nodes, but some do not respond: http://$address/targets"
 }
 
 down() {
     local pid
-    pid=$(pid_of) || { say "it does not run"; return; }
+    pid=$(pid_of) || { say "Prometheus is not running"; return; }
     kill -TERM "$pid"
     while pid_of >/dev/null; do sleep 0.1; done
     rm -f "$dir/pid"
-    say "it has ended; its data is in $dir"
+    say "Prometheus has stopped; its data is in $dir"
 }
 
 verb=${1:-}

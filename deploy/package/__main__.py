@@ -1,6 +1,6 @@
-"""Makes everything that people download, from one static binary: an archive, a .deb, a container image and a Python wheel.
+"""Builds the release packages from one static binary: an archive, a .deb, a container image and a Python wheel.
 
-python3 deploy/package [--out FOLDER] [--profile NAME] [--tag vVERSION]
+python3 deploy/package [--out DIR] [--profile NAME] [--tag vVERSION]
 
 Needs Rust, a C compiler with a static C library (Debian: libc6-dev; Fedora: glibc-static) and Python 3.9.
 
@@ -52,11 +52,11 @@ def build_binary(target: Path, profile: str) -> tuple[Binary, str]:
 
 
 def main() -> int:
-    """Says where everything lies, and how large it is."""
+    """Builds the packages, and prints the path and size of each."""
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--out", type=Path, default=ROOT / "target/packages", help="where to put them (target/packages)")
-    parser.add_argument("--profile", default="dist", help="how to build: a profile of Cargo.toml (dist)")
-    parser.add_argument("--tag", help="refuse to build when this is not the tag of the version in Cargo.toml")
+    parser.add_argument("--out", type=Path, default=ROOT / "target/packages", help="output directory (target/packages)")
+    parser.add_argument("--profile", default="dist", help="Cargo profile (dist)")
+    parser.add_argument("--tag", help="fail unless this tag matches the version in Cargo.toml")
     options = parser.parse_args()
 
     binary, kind = build_binary(ROOT / "target", options.profile)

@@ -1,4 +1,4 @@
-"""Builds the binary that is shipped, and asks it for its pages and completions."""
+"""Builds the binary that is shipped, and generates its man pages and completions."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ def build(target: Path, profile: str, *rustflags: str) -> Binary:
     # To look up a name, the C library loads modules of the machine. In a static program that ends the process on many machines.
     symbols = subprocess.run(["nm", built], check=True, stdout=subprocess.PIPE, text=True).stdout.split()
     if "main" not in symbols:
-        raise SystemExit(f"{built} has no table of symbols, which tells how it looks up names")
+        raise SystemExit(f"{built} has no symbol table, so its resolver cannot be checked")
     if "getaddrinfo" in symbols:
         raise SystemExit(f"{built} lets the C library look up names: use leasehold_platform::names")
     version = subprocess.run([path, "--version"], check=True, stdout=subprocess.PIPE, text=True).stdout.split()[1]

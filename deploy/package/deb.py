@@ -11,7 +11,7 @@ from pages import pages
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # The package does not own the config file: dpkg would ask which one to keep whenever this example changes.
 EXAMPLE_CONFIG = "usr/share/leasehold/leasehold.toml"
-# The service is not started: which nodes there are is for a person to say.
+# The service is not started: the operator must first configure the peers.
 AFTER_INSTALLING = f"""#!/bin/sh
 set -e
 if [ "$1" = configure ]; then
@@ -48,7 +48,7 @@ fi
 def build(binary: Binary) -> tuple[str, bytes]:
     """Name and content of the package."""
     unit = (ROOT / "deploy/systemd/leasehold.service").read_text()
-    # The comment tells how to do by hand what the package does.
+    # The comment describes the manual installation.
     unit = unit[unit.index("[Unit]") :].replace("/usr/local/bin/", "/usr/bin/")
     files = [
         File("usr/bin/leasehold", binary.path.read_bytes(), 0o755),

@@ -1,4 +1,4 @@
-"""Files of a package, and the tar archives that hold them: the same bytes whenever the files are the same."""
+"""The files of a package, and reproducible tar archives of them."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ EPOCH = int(os.environ.get("SOURCE_DATE_EPOCH", "0"))
 
 @dataclass(frozen=True)
 class File:
-    """A file or, without content, a folder. `owner` is a numeric user; the group is 0."""
+    """A file or, without content, a directory. `owner` is a numeric user; the group is 0."""
 
     path: str
     content: bytes | None
@@ -23,7 +23,7 @@ class File:
 
 
 def with_folders(files: list[File]) -> list[File]:
-    """The same files, each after the folders that it lies in."""
+    """The same files, each after its parent directories."""
     all_files = {file.path: file for file in files}
     for file in files:
         parent = Path(file.path).parent
@@ -34,7 +34,7 @@ def with_folders(files: list[File]) -> list[File]:
 
 
 def tar(files: list[File], prefix: str = "") -> bytes:
-    """An archive of these files and of the folders that they lie in."""
+    """An archive of these files and their parent directories."""
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w", format=tarfile.USTAR_FORMAT) as archive:
         for file in with_folders(files):

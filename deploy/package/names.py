@@ -1,4 +1,4 @@
-"""A name server that says of every host that it is this machine."""
+"""A name server that resolves every name to the loopback address."""
 
 import socket
 

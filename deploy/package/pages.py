@@ -1,4 +1,4 @@
-"""The pages, and what they link to, so that their links lead somewhere without the repository, too."""
+"""Collects the manual and the files that it links to, so that its links work without the repository."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A Python wheel that brings the command line: for machines where pip is what people have."""
+"""A Python wheel with the binary, for installation with pip."""
 
 from __future__ import annotations
 

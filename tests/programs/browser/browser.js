@@ -1,6 +1,6 @@
 "use strict";
-// A real browser, which is driven over a pipe: each message is JSON and ends with a zero. LEASEHOLD_CHROMIUM is the browser, and
-// LEASEHOLD_PROFILE a folder for it.
+// Drives a real browser over a pipe: each message is JSON and ends with a zero. LEASEHOLD_CHROMIUM is the browser, and
+// LEASEHOLD_PROFILE its profile directory.
 
 const { spawn } = require("node:child_process");
 const { once } = require("node:events");
@@ -117,7 +117,7 @@ class Page {
     return this.evaluate(`document.querySelector(${JSON.stringify(selector)})?.innerText ?? ""`);
   }
 
-  /** Waits until an element says all the words, in their order. */
+  /** Waits until an element contains all the words, in order. */
   async until(selector, ...words) {
     const end = performance.now() + PATIENCE_MS;
     for (;;) {
@@ -125,7 +125,7 @@ class Page {
       let from = 0;
       const isThere = words.every((word) => (from = text.indexOf(word, from) + 1) > 0);
       if (text && isThere) return text;
-      if (performance.now() > end) throw new Error(`${selector} never said ${JSON.stringify(words)}, but: ${text}`);
+      if (performance.now() > end) throw new Error(`${selector} never contained ${JSON.stringify(words)}; its text is: ${text}`);
       await new Promise((resolve) => setTimeout(resolve, INTERVAL_MS));
     }
   }

@@ -1,10 +1,10 @@
 "use strict";
-// Somebody looks for what goes wrong at night, in the console of a node: finds the lock that hurts most among 10,000, sees who is at the
-// root of the chain of waiting, takes the lock away with a reason, and sees that the next in line has it. Prints a line for each thing that
-// was seen, and fails at the first that was not.
+// Investigates an incident in the console: finds the most contended of 10,000 locks and the holder at the root of the wait chain,
+// force-releases the lock with a reason, and checks that the next waiter gets it. Prints a line for each passed check, and
+// exits at the first failure.
 //
-// LEASEHOLD_HTTP is the node (HOST:PORT, or a URL), and LEASEHOLD_CONSOLE_PASSWORD is what lets take a lock away. The browser is that of
-// browser.js. In the namespace "default" of the node nobody may wait for a lock. The lock "cron/backup" in the namespace "ops" must be
+// LEASEHOLD_HTTP is the node (HOST:PORT, or a URL), and LEASEHOLD_CONSOLE_PASSWORD authorizes the force-release. The browser is that of
+// browser.js. The namespace "default" must have no waiters. The lock "cron/backup" in the namespace "ops" must be
 // tracked, with a maximum hold of 1 s. The node must listen on 127.0.0.1, and have the name node.test.
 
 const { randomUUID } = require("node:crypto");
@@ -132,8 +132,8 @@ async function takeItAway(page, alice) {
   await page.until(".history", "bob@web-2", "still held", "waited", "alice@db-1", "force-released", REASON);
   saw("both holders in the history");
   const told = await again(alice);
-  if (told.state !== "lost" || told.note !== REASON) throw new Error(`alice was told ${JSON.stringify(told)}`);
-  saw("that the holder was told why");
+  if (told.state !== "lost" || told.note !== REASON) throw new Error(`expected a loss with the reason, but alice received ${JSON.stringify(told)}`);
+  saw("that the holder received the reason");
   await page.press("Escape");
 }
 

@@ -1,8 +1,8 @@
 "use strict";
-// A real browser opens pages that send what takes a lock of a node to its Dapr port: a page of another site, one of a site that the node
-// lists in http-origins, and one of the node itself. Prints who has got the lock.
+// A real browser opens pages that send a lock request to a node's Dapr port: a page of another site, one of a site that the node
+// lists in http-origins, and one of the node itself. Prints the holder.
 //
-// LEASEHOLD_CHROMIUM is the browser, LEASEHOLD_PROFILE a folder for it, LEASEHOLD_HTTP the port (HOST:PORT), LEASEHOLD_DAPR_STORE the store,
+// LEASEHOLD_CHROMIUM is the browser, LEASEHOLD_PROFILE its profile directory, LEASEHOLD_HTTP the port (HOST:PORT), LEASEHOLD_DAPR_STORE the store,
 // and LEASEHOLD_SITES has the ports for the two sites: UNKNOWN,LISTED.
 
 const { once } = require("node:events");

@@ -1,4 +1,4 @@
-// Package contend is what the client programs in Go share: what the native API says of a lock, and the workload in which
+// Package contend has the shared parts of the Go programs: lock lookups through the native API, and the workload in which
 // workers on different nodes contend for few locks.
 package contend
 

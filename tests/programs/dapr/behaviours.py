@@ -1,6 +1,6 @@
-"""DaprClient.try_lock and unlock, sync and asyncio, as Dapr's documentation says that they behave, through every node.
+"""DaprClient.try_lock and unlock, sync and asyncio, checked against their documentation, through every node.
 
-Prints a line for each behaviour that was seen; ends with an error at the first that was not.
+Prints a line for each passed check, and exits at the first failure.
 """
 
 import asyncio

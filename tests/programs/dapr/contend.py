@@ -40,7 +40,7 @@ def hold_of(worker, node, resource, owner, started, entered):
 
 
 def look_at(worker, status):
-    """What was unlocked once may be told as gone when it is unlocked again after a failure, or has expired."""
+    """An unlock may report a missing lock if it is a retry, or if the lock has expired."""
     if status not in (Status.success, Status.lock_does_not_exist):
         # After its expiry it may be another's.
         log_error(worker, RuntimeError(f"unlock: {status}"))

@@ -1,5 +1,5 @@
-"""Dapr's SDK beside a node that takes only TLS. The variables of the SDK say where the node is, those of gRPC and Python which
-certificate to trust: see docs/reference/http.md.
+"""Runs Dapr's SDK against a node that requires TLS. The SDK's variables set the address, and those of gRPC and Python set the
+trusted certificate: see docs/reference/http.md.
 """
 
 import os

@@ -13,7 +13,7 @@ import org.springframework.integration.redis.util.RedisLockRegistry;
  * Spring Integration's RedisLockRegistry and ShedLock, unchanged, over Lettuce, on every node. LEASEHOLD_REDIS names the servers.
  *
  * <pre>
- * behaviours   what their documentation says; a line for each that was seen, an error if one was not
+ * behaviours   checks the documented behavior; prints each passed check, and exits at the first failure
  * policies     what works only where the policies of the Redis port allow it
  * rejected     calls that a node rejects; a line for each that threw the error
  * contend      workers on different nodes contend for few locks until standard input ends

@@ -4,7 +4,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
-/** What the native API says of a lock, through the command line of the service under test. A real Redis has none. */
+/** Looks up a lock in the native API with the `leasehold` command. Unavailable with a real Redis. */
 final class Native {
     static final String BINARY = System.getenv("LEASEHOLD_BIN");
 

@@ -1,7 +1,7 @@
 <?php
 // Laravel's cache locks, unchanged, over phpredis, on every node.
 //
-// LEASEHOLD_REDIS names the servers. Prints a line for each behaviour that was seen; ends with an error at the first that was not.
+// LEASEHOLD_REDIS names the servers. Prints a line for each passed check, and exits at the first failure.
 // The argument "policies", "rejected" or "outage" selects the behaviours for that situation.
 
 declare(strict_types=1);

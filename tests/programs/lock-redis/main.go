@@ -1,7 +1,7 @@
 // Dapr's own lock component for Redis, `lock.redis`, as a sidecar runs it, unchanged, on every node.
 // LEASEHOLD_REDIS names the servers.
 //
-//	lock-redis behaviours   what the building block says; a line for each that was seen, an error at the first that was not
+//	lock-redis behaviours   checks the documented behavior; prints each passed check, and exits at the first failure
 //	lock-redis rejected     a call that a node rejects; a line if it returned the error
 //	lock-redis contend      workers on different nodes contend for few locks until standard input ends
 //	lock-redis sidecar JSON  see runSidecar
@@ -65,7 +65,7 @@ func behaviours(address string) {
 	contend.Check(!locks(store, one, "a", 15), "not twice by the same owner")
 	contend.Check(!locks(store, one, "b", 15), "nor by another")
 	status := unlocked(store, contend.Fresh("unknown"), "a")
-	contend.Check(status == lock.LockDoesNotExist, "unlocking what nobody holds is %v", status)
+	contend.Check(status == lock.LockDoesNotExist, "unlocking a free lock returned %v", status)
 	status = unlocked(store, one, "b")
 	contend.Check(status == lock.LockBelongsToOthers, "unlocking another's is %v", status)
 	status = unlocked(store, one, "a")
@@ -80,7 +80,7 @@ func behaviours(address string) {
 	}
 	contend.Check(unlocked(store, two, "b") == lock.Success && unlocked(store, one, "b") == lock.Success, "all are unlocked")
 	if contend.NativeAPI() {
-		contend.Check(contend.HolderOf(one) == nil && contend.HolderOf(two) == nil, "nobody holds them")
+		contend.Check(contend.HolderOf(one) == nil && contend.HolderOf(two) == nil, "both locks must be free")
 	}
 	contend.Check(store.Close() == nil, "the component does not close")
 }

@@ -1,6 +1,6 @@
-"""redis.lock.Lock, redis.asyncio.lock.Lock and python-redis-lock, as their documentation says that they behave, on every node.
+"""redis.lock.Lock, redis.asyncio.lock.Lock and python-redis-lock, checked against their documentation, on every node.
 
-LEASEHOLD_REDIS names the servers. Prints a line for each behaviour that was seen; ends with an error at the first that was not.
+LEASEHOLD_REDIS names the servers. Prints a line for each passed check, and exits at the first failure.
 With the argument "policies": what works only where the policies of the Redis port allow it. With "rejected": calls that it rejects.
 """
 

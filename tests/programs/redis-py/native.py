@@ -1,4 +1,4 @@
-"""What the native API says of a lock, through the command line of the service under test. Against a real Redis there is none."""
+"""Looks up a lock in the native API with the `leasehold` command. Unavailable with a real Redis."""
 
 import json
 import os

@@ -1,7 +1,7 @@
 "use strict";
-// redlock 5 and 4 over ioredis, as their documentation says that they behave, on every node.
+// redlock 5 and 4 over ioredis, checked against their documentation, on every node.
 //
-// LEASEHOLD_REDIS names the servers. Prints a line for each behaviour that was seen; ends with an error at the first that was not.
+// LEASEHOLD_REDIS names the servers. Prints a line for each passed check, and exits at the first failure.
 
 const assert = require("node:assert/strict");
 const { randomUUID } = require("node:crypto");

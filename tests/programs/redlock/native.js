@@ -1,5 +1,5 @@
 "use strict";
-// What the native API says of a lock, through the command line of the service under test. Against a real Redis there is none.
+// Looks up a lock in the native API with the `leasehold` command. Unavailable with a real Redis.
 
 const { execFile } = require("node:child_process");
 

@@ -1,6 +1,6 @@
 // The Go libraries redsync and redislock, unchanged, over go-redis, on every node. LEASEHOLD_REDIS names the servers.
 //
-//	redsync behaviours   what their documentation says; a line for each that was seen, an error at the first that was not
+//	redsync behaviours   checks the documented behavior; prints each passed check, and exits at the first failure
 //	redsync rejected     calls that a node rejects; a line for each that returned the error
 //	redsync contend      workers on different nodes contend for few locks until standard input ends
 //	redsync cycle        acquires and releases unused locks until standard input ends

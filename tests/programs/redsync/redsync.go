@@ -25,7 +25,7 @@ func redsyncBehaviours(client *redis.Client, address string, protocol int) {
 		{"one holds and another does not", oneHolds},
 		{"an extension resets the expiry", extension},
 		{"an extension may take what ran out", extensionOfWhatRanOut},
-		{"what ran out is nobody's and free", ranOut},
+		{"an expired lock is free", ranOut},
 		{"contenders take turns", takeTurns},
 	} {
 		each.run(client, rs)
@@ -131,5 +131,5 @@ func takeTurns(client *redis.Client, rs *redsync.Redsync) {
 		})
 	}
 	workers.Wait()
-	contend.Check(counter == 16, "the counter says %d", counter)
+	contend.Check(counter == 16, "the counter is %d", counter)
 }

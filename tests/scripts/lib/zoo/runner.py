@@ -51,7 +51,7 @@ def main() -> int:
     parser.add_argument("names", nargs="*", metavar="PROGRAM", help=", ".join(PROGRAMS))
     args = parser.parse_args()
     for name in set(args.names) - set(PROGRAMS):
-        parser.error(f"there is no program {name!r}")
+        parser.error(f"unknown program {name!r}")
     print("| Program | Broken: caught | Correct: passed | Takeovers per run |\n| --- | --- | --- | --- |")
     # Without its bytecode, redis-py can take a third of a run to start.
     subprocess.run([sys.executable, "-c", "import leasehold_client, redis"], env=chaos.ENVIRONMENT, check=True)
