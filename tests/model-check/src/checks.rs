@@ -100,7 +100,7 @@ pub(super) fn check_abandon_isolation(state: &mut State, events: &[Event]) {
             EventKind::GrantEnded { token, reason: LossReason::Cancelled, .. }
                 if tasks.any(|task| knows_token(task, token.0)) =>
             {
-                format!("a node cancelled token {token}, which a client was told that it holds")
+                format!("a node cancelled token {token}, whose grant a client had received")
             }
             EventKind::WaitEnded { request, attempt, reason: LossReason::Cancelled, .. }
                 if has_waiting_call(state, request_key(*request), *attempt) =>
@@ -248,7 +248,7 @@ fn check_rejection_is_final(state: &mut State) {
             && *attempt <= rejected
         {
             let message =
-                format!("attempt {attempt} of {key:?} holds or waits, and {rejected} was told that it does not");
+                format!("attempt {attempt} of {key:?} holds or waits, although attempt {rejected} was rejected");
             return state.record_violation(Invariant::RejectionIsFinal, message);
         }
     }

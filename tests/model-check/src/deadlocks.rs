@@ -86,7 +86,7 @@ pub(super) fn check_reported_deadlock(
     let point = if deadlock.cycle.len() > 2 { CoveragePoint::ThreeWayDeadlock } else { CoveragePoint::Deadlock };
     context.coverage.record(point);
     if !is_reachable(&edges, (client, task), (client, task)) {
-        let message = format!("{:?} is answered {:?}, and closes no cycle of {edges:?}", message.kind, deadlock.cycle);
+        let message = format!("{:?} returned {:?}, but closes no cycle in {edges:?}", message.kind, deadlock.cycle);
         return state.record_violation(Invariant::NoFalseDeadlocks, message);
     }
     let find_lock = |name: &str| LOCK_NAMES.iter().position(|lock| *lock == name);
@@ -99,7 +99,7 @@ pub(super) fn check_reported_deadlock(
     });
     let starts_at_requester = reported.first().copied().flatten().is_some_and(|(node, _)| node == (client, task));
     if !are_edges_real || !starts_at_requester {
-        let message = format!("the cycle {:?} that {:?} is told is none of {edges:?}", deadlock.cycle, message.kind);
+        let message = format!("the cycle {:?} returned to {:?} is not in {edges:?}", deadlock.cycle, message.kind);
         state.record_violation(Invariant::NoFalseDeadlocks, message);
     }
 }

@@ -51,9 +51,7 @@ pub(super) fn handle_outcome(run: &Context, state: &mut State, delivery: Deliver
             let point = if force.released { CoveragePoint::ForceReleased } else { CoveragePoint::StaleForceRelease };
             run.coverage.record(point);
         }
-        (kind, outcome) => {
-            state.record_violation(ValidCommandsAreAccepted, format!("{kind:?} is answered {outcome:?}"))
-        }
+        (kind, outcome) => state.record_violation(ValidCommandsAreAccepted, format!("{kind:?} returned {outcome:?}")),
     }
 }
 
@@ -186,7 +184,7 @@ fn handle_acquire_outcome(run: &Context, state: &mut State, delivery: Delivery<'
             }
             Response::NotGranted { grant_lost: false }
         }
-        outcome => return state.record_violation(ValidCommandsAreAccepted, format!("{key:?} is answered {outcome:?}")),
+        outcome => return state.record_violation(ValidCommandsAreAccepted, format!("{key:?} returned {outcome:?}")),
     };
     respond_to_calls(state, key, |candidate| candidate == call, &response);
 }
@@ -267,6 +265,6 @@ fn handle_renew_response(run: &Context, state: &mut State, client: u8, lease: u1
             }
             client_state.remove_grants_of_lease(lease);
         }
-        renewed => state.record_violation(ValidCommandsAreAccepted, format!("a renewal is answered {renewed:?}")),
+        renewed => state.record_violation(ValidCommandsAreAccepted, format!("a renewal returned {renewed:?}")),
     }
 }

@@ -106,7 +106,7 @@ fn spawn_run(options: &BatchOptions, seed: u64, coverage_file: &Path, monitor: &
     let mut command = Command::new(std::env::current_exe()?);
     command.args(["--seed", &seed.to_string(), "--out"]).arg(&dir).arg("--aim-beside").arg(coverage_file);
     command.args(&options.child_args).stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-    let child = command.spawn().context("a run does not start")?;
+    let child = command.spawn().context("cannot start a run")?;
     Ok(ChildRun { seed, child, deadline: monitor.deadline(RUN_TIMEOUT), dir })
 }
 

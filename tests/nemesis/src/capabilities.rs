@@ -82,7 +82,9 @@ impl Capabilities {
             .iter()
             .find(|(fault, _)| !fault.required_capabilities().iter().any(|capability| capability.is_target_specific()));
         match missing.filter(|_| required) {
-            Some((fault, missing)) => bail!("{STRICT_ENV_VAR}=1, and {fault} cannot be brought: it needs {missing}"),
+            Some((fault, missing)) => {
+                bail!("cannot inject {fault}, although {STRICT_ENV_VAR} is 1: it needs {missing}")
+            }
             None => Ok(()),
         }
     }

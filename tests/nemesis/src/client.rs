@@ -142,7 +142,7 @@ impl ClientProcess {
         let stderr_log = File::options().create(true).append(true).open(log)?;
         let mut command = Command::new(&argv[0]);
         command.args(&argv[1..]).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr_log);
-        let mut child = command.spawn().with_context(|| format!("{} does not start", argv[0]))?;
+        let mut child = command.spawn().with_context(|| format!("cannot start {}", argv[0]))?;
         self.stdin = child.stdin.take();
         if let Some(stdout) = child.stdout.take() {
             let (number, granted, argv) = (self.number, self.grant_count.clone(), self.phase_events.clone());

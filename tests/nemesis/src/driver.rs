@@ -132,7 +132,7 @@ impl<'a> Driver<'a> {
         let Some(victim) = choose_victim(self.testbed, &pending.step, &self.active_faults) else {
             if pending.due_at.elapsed() > VICTIM_WAIT_MAX {
                 let (fault, role) = (pending.step.fault, pending.step.role);
-                self.outcome.skipped_steps.push(format!("{fault} of {role}: nobody to hit at that moment"));
+                self.outcome.skipped_steps.push(format!("{fault} of {role}: no process had that role"));
             } else {
                 self.pending_step = Some(pending);
             }
@@ -153,7 +153,7 @@ impl<'a> Driver<'a> {
         }
         let step = &pending.step;
         let active = OngoingFault::inject(self.testbed, step, victim).await;
-        let active = active.with_context(|| format!("{} of {victim} cannot be brought", step.fault))?;
+        let active = active.with_context(|| format!("cannot inject {} on {victim}", step.fault))?;
         let FaultStep { fault, role, phase, .. } = step;
         let seconds = self.started_at.elapsed().as_secs_f64();
         let notes: String = active.notes.iter().map(|note| format!(", {note}")).collect();

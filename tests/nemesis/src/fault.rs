@@ -136,7 +136,7 @@ impl NemesisFault {
             (Self::Kill | Self::PowerCut | Self::DiskPause, VictimRole::All) => None,
             (Self::RollingRestart | Self::LevelRaise, VictimRole::All) => None,
             (Self::RollingRestart | Self::LevelRaise, _) => Some("it concerns every node in turn"),
-            (_, VictimRole::All) => Some("what is brought on one node at a time overlaps in the second half of a run"),
+            (_, VictimRole::All) => Some("faults on single nodes overlap in the second half of a run"),
             (Self::OneNodeOnly, VictimRole::Client) => None,
             (Self::OneNodeOnly, _) => Some("it is about a client's way to the nodes"),
             (
@@ -163,7 +163,9 @@ impl NemesisFault {
             (Self::Wiped | Self::PowerCut | Self::DiskPause, VictimRole::Client) => {
                 Some("a client keeps nothing on disk")
             }
-            (Self::FewDescriptors | Self::ConnectionFlood, VictimRole::Client) => Some("nobody connects to a client"),
+            (Self::FewDescriptors | Self::ConnectionFlood, VictimRole::Client) => {
+                Some("a client accepts no connections")
+            }
             (_, VictimRole::Leader | VictimRole::Follower) => None,
         }
     }

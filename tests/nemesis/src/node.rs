@@ -77,7 +77,7 @@ impl NodeProcess {
         let mut command = Command::new(&argv[0]);
         command.args(&argv[1..]).envs(self.wrapper.environment.iter().cloned());
         command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output);
-        self.child = Some(command.spawn().with_context(|| format!("{} does not start", argv[0]))?);
+        self.child = Some(command.spawn().with_context(|| format!("cannot start {}", argv[0]))?);
         Ok(())
     }
 

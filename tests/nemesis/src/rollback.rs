@@ -32,7 +32,7 @@ pub(super) async fn run_rollback_scenario(
     testbed: &mut Testbed,
     wall_clocks_were_correct: bool,
 ) -> Result<Vec<String>> {
-    print_progress("older copies of the data folders are put back");
+    print_progress("rolling back the data directories");
     let (audit, all) = (TokenAudit::default(), testbed.node_ids().collect::<Vec<_>>());
     let mut scenario = DataRollbackScenario { testbed, audit, wall_clocks_were_correct, violations: Vec::new() };
     scenario.start_nodes(&all).await?;

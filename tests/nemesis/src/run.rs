@@ -82,7 +82,7 @@ pub async fn run(target: Arc<Target>, capabilities: Capabilities, options: &RunO
     tokio::select! {
         biased;
         _ = interrupt.recv() => bail!("interrupted"),
-        _ = terminate.recv() => bail!("told to end"),
+        _ = terminate.recv() => bail!("terminated"),
         outcome = Box::pin(run_to_completion(target, capabilities, options)) => outcome,
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn run_with_input(argv: &[&str], input: &str) -> Result<String> {
     let (program, arguments) = argv.split_first().context("a command has a program")?;
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().with_context(|| format!("{program} does not start"))?;
+    let mut child = command.spawn().with_context(|| format!("cannot start {program}"))?;
     if let Some(mut stdin) = child.stdin.take() {
         // If the command exits early, its exit status and stderr explain why.
         let _ = stdin.write_all(input.as_bytes());

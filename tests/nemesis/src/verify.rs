@@ -189,7 +189,7 @@ fn read_journals(dir: &Path) -> Result<Vec<history::Record>> {
 
 fn outages_of(outcome: &PlanOutcome) -> Vec<history::FaultRecord> {
     let stall = |(begin, end): &(Moment, Moment)| history::FaultRecord {
-        description: "the machine stood still".into(),
+        description: "the machine stalled".into(),
         node: None,
         begin: *begin,
         end: Some(end.plus_ms(RECOVERY_MARGIN_MS)),

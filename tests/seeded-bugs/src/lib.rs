@@ -34,7 +34,7 @@ pub fn load_patches() -> Result<Vec<Patch>> {
     let mut patches = Vec::new();
     for entry in std::fs::read_dir(&dir).with_context(|| format!("{}", dir.display()))? {
         let path = entry?.path();
-        ensure!(path.extension().is_some_and(|extension| extension == "patch"), "{} is no patch", path.display());
+        ensure!(path.extension().is_some_and(|extension| extension == "patch"), "{} is not a patch", path.display());
         patches.push(Patch::read(&path)?);
     }
     patches.sort_by(|a, b| a.name.cmp(&b.name));

@@ -41,11 +41,11 @@ impl Patch {
     }
 
     fn parse(name: &str, text: &str) -> Result<Self> {
-        let (header, diff) = text.split_once("\n--- ").context("a head comes before the diff")?;
+        let (header, diff) = text.split_once("\n--- ").context("the header or the diff is missing")?;
         let (mut rule, mut impact, mut suite, mut caught_by) = (None, None, None, None);
         let mut reproducers = Vec::new();
         for line in header.lines().filter(|line| !line.is_empty()) {
-            let (key, value) = line.split_once(": ").with_context(|| format!("{line:?} is no line of a head"))?;
+            let (key, value) = line.split_once(": ").with_context(|| format!("invalid header line {line:?}"))?;
             match key {
                 "Rule" => rule = Some(value.to_owned()),
                 "Harm" => impact = Some(value.to_owned()),
@@ -58,14 +58,14 @@ impl Patch {
                         selector: TestSelector::parse(selector)?,
                     });
                 }
-                other => bail!("a head has no {other}"),
+                other => bail!("unknown header {other:?}"),
             }
         }
         Ok(Self {
             name: name.to_owned(),
-            rule: rule.context("its head has no Rule")?,
-            impact: impact.context("its head has no Harm")?,
-            suite: suite.context("its head has no Suite")?,
+            rule: rule.context("the header lacks Rule")?,
+            impact: impact.context("the header lacks Harm")?,
+            suite: suite.context("the header lacks Suite")?,
             caught_by,
             reproducers,
             diff: format!("--- {diff}"),

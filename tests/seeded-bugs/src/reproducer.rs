@@ -30,7 +30,7 @@ pub struct Reproducer {
 impl Reproducer {
     /// Parses text such as `kill, seed 3`.
     pub(super) fn parse(text: &str) -> Result<Self> {
-        let (fault, seed) = text.split_once(", seed ").with_context(|| format!("{text:?} is no `FAULT, seed N`"))?;
+        let (fault, seed) = text.split_once(", seed ").with_context(|| format!("{text:?} is not `FAULT, seed N`"))?;
         Ok(Self { fault: fault.parse().map_err(anyhow::Error::msg)?, seed: seed.parse()? })
     }
 }

@@ -67,9 +67,7 @@ impl SuiteRunner {
                     let detection = Some(Detection { suite, cause, test_time });
                     return Ok(PatchVerdict { detection, total_time: started.elapsed(), note });
                 }
-                SuiteOutcome::Passed => {
-                    note = Some(format!("`{} {selector}` was expected to notice, and did not", suite.name))
-                }
+                SuiteOutcome::Passed => note = Some(format!("`{} {selector}` did not catch it", suite.name)),
                 SuiteOutcome::NoMatchingTest => note = Some(format!("there is no test `{} {selector}`", suite.name)),
             }
         }

@@ -61,14 +61,14 @@ pub static SUITES: [Suite; 8] = [
     },
     Suite {
         name: "client",
-        description: "the client library against nodes that do as they are told",
+        description: "the client library against scripted nodes",
         extra_build_args: &[],
         kind: SuiteKind::Tests { package: "leasehold-client", targets: LIB_AND_TEST_TARGETS },
         timeout: Duration::from_secs(10 * SECONDS_PER_MINUTE),
     },
     Suite {
         name: "frontend",
-        description: "calls and doors of a real node",
+        description: "calls and APIs of a real node",
         extra_build_args: &[],
         kind: SuiteKind::Tests { package: "leasehold-frontend", targets: LIB_AND_TEST_TARGETS },
         timeout: Duration::from_secs(10 * SECONDS_PER_MINUTE),

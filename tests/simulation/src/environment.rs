@@ -319,7 +319,7 @@ impl SimEnv<'_> {
             .into_iter()
             .try_for_each(|(from, to)| std::fs::rename(from, to));
         if let Err(error) = swapped {
-            self.monitor.record_violation(format!("the folders of node {id} cannot be swapped: {error}"));
+            self.monitor.record_violation(format!("cannot swap the directories of node {id}: {error}"));
         }
     }
 

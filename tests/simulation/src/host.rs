@@ -137,7 +137,7 @@ impl NodeHost {
             Ok(node) => node,
             // A failing disk also prevents startup if the node first has to truncate its log (found by seed 265).
             Err(message) if is_disk_error(&message) => {
-                monitor.log(format_args!("node {id} does not start: {message}"));
+                monitor.log(format_args!("cannot start node {id}: {message}"));
                 return Ok(());
             }
             Err(message) => return Err(message),

@@ -59,8 +59,7 @@ impl Operator {
                     };
                     let is_unknown = rejection.contains("has no node");
                     if is_unknown && !in_doubt {
-                        monitor
-                            .record_violation(format!("node {node} is a member, and the cluster says that it is none"));
+                        monitor.record_violation(format!("node {node} is a member, but the cluster does not list it"));
                     }
                     monitor.record_cases(
                         "membership changes/removals without a response",

@@ -73,7 +73,8 @@ async fn read_from_all_nodes(token: &AccessToken, options: &ClientOptions, monit
                 let was_rejected = is_rejected.get();
                 match client.get("lock||0").await {
                     Ok(_) if was_rejected => {
-                        let problem = format!("C15: node {id} serves a token that another node knows to be revoked");
+                        let problem =
+                            format!("C15: node {id} accepts a token that another node has rejected as revoked");
                         return monitor.record_violation(problem);
                     }
                     Err(Error::Refused { reason, .. }) if reason == REASON_TOKEN_UNKNOWN => is_rejected.set(true),

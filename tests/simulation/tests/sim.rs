@@ -134,7 +134,7 @@ fn excessive_clock_drift_is_detected() {
             .unwrap();
     assert!(!output.status.success());
     let problems = violations_text(&summary);
-    assert!(problems.contains("C4 (a lease is never given away early)"), "{problems}");
+    assert!(problems.contains("C4 (no lease ends early)"), "{problems}");
     assert!(problems.contains("C11 (log time is monotonic and never ahead of real time)"), "{problems}");
 }
 

@@ -41,7 +41,7 @@ impl DevNode {
         let mut output_lines = BufReader::new(child.stdout.take().context("a pipe")?).lines();
         let mut dev = Self { child, ports: Default::default(), _temp_dir: temp_dir };
         while dev.ports.iter().any(String::is_empty) {
-            let line = output_lines.next().context("dev does not tell its addresses")??;
+            let line = output_lines.next().context("dev printed no addresses")??;
             for (port, api) in dev.ports.iter_mut().zip(["gRPC ", "HTTP ", "Redis "]) {
                 if line.trim_start().starts_with(api) {
                     *port = find_loopback_port(&line).with_context(|| format!("no address in {line:?}"))?;

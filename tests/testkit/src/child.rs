@@ -42,7 +42,7 @@ pub async fn run_with_timeout(command: &mut Command, limit: Duration) -> Result<
     let started = Moment::now();
     command.stdin(std::process::Stdio::null()).process_group(0).kill_on_drop(true);
     let spawned = command.spawn();
-    let mut child = spawned.with_context(|| format!("{} does not start", command.as_std().get_program().display()))?;
+    let mut child = spawned.with_context(|| format!("cannot start {}", command.as_std().get_program().display()))?;
     let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
     let status = tokio::time::timeout(limit, child.wait()).await.ok().transpose()?;
     let elapsed = started.elapsed();

@@ -101,7 +101,7 @@ pub fn list_files(dir: &Path) -> Vec<PathBuf> {
 pub fn copy_dir(from: &Path, to: &Path) -> Result<()> {
     for file in list_files(from) {
         let target = to.join(file.strip_prefix(from)?);
-        fs::create_dir_all(target.parent().context("a file lies in a folder")?)?;
+        fs::create_dir_all(target.parent().context("the file has no parent directory")?)?;
         fs::copy(&file, &target)?;
     }
     Ok(())

@@ -38,7 +38,7 @@ pub fn enter_driver_netns(environment: &[(&str, String)]) -> Result<()> {
     command.envs(environment.iter().map(|(name, value)| (name, value))).env(DRIVER_NETNS_ENV_VAR, driver_netns_name());
     let error = command.exec();
     remove_driver_netns();
-    Err(error).context("nsenter does not start")
+    Err(error).context("cannot start nsenter")
 }
 
 /// Removes the name of the driver's namespace. The namespace itself is destroyed when the process exits.

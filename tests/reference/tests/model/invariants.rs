@@ -129,7 +129,7 @@ pub fn check_abandon_isolation(
         CancelOutcome::GrantReleased
             if others.any(|call| call.granted_tokens.iter().any(|token| ended.contains(token))) =>
         {
-            Err(format!("{context}, and another call was told that it holds the lock"))
+            Err(format!("{context}, but another call received its grant"))
         }
         _ => Ok(()),
     }

@@ -39,7 +39,7 @@ async fn main() -> Result<ExitCode> {
     let arguments = EvidenceArgs::parse();
     let workspace = workspace_root().canonicalize()?;
     let bin_dir = profile_dir()?;
-    let dir = bin_dir.parent().context("the programs lie in no target folder")?.join("evidence");
+    let dir = bin_dir.parent().context("cannot find the target directory")?.join("evidence");
     std::fs::create_dir_all(&dir)?;
     let tiers = long_tiers()?;
     let mut results = SliceResults::read(&dir.join("results.json"), &source_fingerprint(&workspace)?)?;

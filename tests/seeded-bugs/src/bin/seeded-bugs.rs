@@ -73,7 +73,7 @@ async fn run(arguments: SeededBugsArgs) -> Result<bool> {
         Ok(0) => {}
         Ok(files) => eprintln!("took {files} files of built dependencies from {}", target.display()),
         // Linking can fail across file systems or during a concurrent build. The dependencies are then rebuilt.
-        Err(error) => eprintln!("dependencies are built anew: {error:#}"),
+        Err(error) => eprintln!("rebuilding the dependencies: {error:#}"),
     }
     let runner = SuiteRunner::new(select_suites(&arguments.suites)?, &work_dir)?;
     if arguments.simulation {
@@ -110,7 +110,7 @@ async fn run(arguments: SeededBugsArgs) -> Result<bool> {
     if let Some(path) = &arguments.markdown {
         std::fs::write(path, report.to_markdown()).with_context(|| format!("{}", path.display()))?;
     }
-    ensure!(errors.is_empty(), "these cannot be tried: {}", errors.join(", "));
+    ensure!(errors.is_empty(), "cannot test: {}", errors.join(", "));
     Ok(report.all_caught())
 }
 
@@ -170,6 +170,6 @@ fn select_suites(names: &[String]) -> Result<Vec<&'static Suite>> {
 /// Returns the Cargo target directory that contains this executable (…/target/release/seeded-bugs).
 fn cargo_target_dir() -> Result<PathBuf> {
     let executable = std::env::current_exe()?;
-    let target = executable.ancestors().nth(2).context("this program lies in no target folder")?;
+    let target = executable.ancestors().nth(2).context("cannot find the target directory")?;
     Ok(target.to_owned())
 }

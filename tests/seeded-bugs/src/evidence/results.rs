@@ -33,7 +33,7 @@ impl SliceResults {
     pub fn read(path: &Path, sources: &str) -> Result<Self> {
         let stored = match fs::read(path) {
             Ok(text) => serde_json::from_slice::<Self>(&text)
-                .with_context(|| format!("{} is damaged: remove it to begin anew", path.display()))?,
+                .with_context(|| format!("{} is corrupt: remove it to start again", path.display()))?,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => Self::default(),
             Err(error) => return Err(error).with_context(|| path.display().to_string()),
         };
@@ -59,7 +59,7 @@ impl SliceResults {
 /// Identifies the sources in `workspace` by their commit and a checksum of any uncommitted changes.
 pub fn source_fingerprint(workspace: &Path) -> Result<String> {
     let git = |args: &[&str]| -> Result<Vec<u8>> {
-        let output = Command::new("git").args(args).current_dir(workspace).output().context("git does not start")?;
+        let output = Command::new("git").args(args).current_dir(workspace).output().context("cannot start git")?;
         ensure!(output.status.success(), "git {}: {}", args.join(" "), String::from_utf8_lossy(&output.stderr));
         Ok(output.stdout)
     };

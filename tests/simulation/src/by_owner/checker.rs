@@ -123,7 +123,7 @@ impl OwnerChecker<'_> {
         let is_early = call.request.action != Action::Unlock
             && !matches!(reason, LossReason::Released | LossReason::Forced)
             && ended_at < guaranteed_until;
-        let rule = "C4 (a lease is never given away early)";
+        let rule = "C4 (no lease ends early)";
         is_early.then(|| format!("{rule}: a grant ended ({reason:?}) at {ended_at}, before {guaranteed_until}"))
     }
 

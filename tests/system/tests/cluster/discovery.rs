@@ -16,7 +16,7 @@ fn single_endpoint_options(cluster: &Cluster, node: u64) -> ClientOptions {
 }
 
 async fn wait_for_known_endpoints(client: &Client, nodes: usize) -> Result<()> {
-    eventually(CLUSTER_TIMEOUT, "the client knows the nodes", || async {
+    eventually(CLUSTER_TIMEOUT, "the client discovers the nodes", || async {
         (client.known_endpoints().len() == nodes).then_some(())
     })
     .await
@@ -98,7 +98,7 @@ async fn lock_survives_when_every_node_changes_address() -> Result<()> {
         cluster.wait_until_all_applied().await?;
         let address = cluster.node(id).client_address();
         for client in &clients {
-            eventually(CLUSTER_TIMEOUT, "the client knows where the node is now", || async {
+            eventually(CLUSTER_TIMEOUT, "the client discovers the new address", || async {
                 client.known_endpoints().contains(&address).then_some(())
             })
             .await?;

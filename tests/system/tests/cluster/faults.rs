@@ -67,7 +67,7 @@ async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
     let leasehold_client::Acquisition::Acquired(held) =
         client.lock("renewed-at-once").own_lease().ttl(ttl).acquire_raw(leasehold_client::Wait::Try).await?
     else {
-        anyhow::bail!("nobody else asks for this lock");
+        anyhow::bail!("an uncontended lock was not granted");
     };
     let fault = run.begin_fault("SIGSTOP of both followers", None);
     let followers: Vec<u64> = run.cluster.ids().into_iter().filter(|id| *id != leader).collect();

@@ -277,7 +277,7 @@ async fn force_release_reports_reason_and_honors_lock_delay() -> Result<()> {
     let Loss::Ended { reason: Some(leasehold_client::LossReason::Forced), note } = &loss else {
         anyhow::bail!("told {loss:?}");
     };
-    ensure!(note == "maintenance at noon", "told {note:?}");
+    ensure!(note == "maintenance at noon", "received {note:?}");
     ensure!(kept.is_held(), "the session's other lock was lost");
     let next = timeout(CLUSTER_TIMEOUT, waiting).await.context("the lock-delay never ended")???;
     ensure!(forced_at.elapsed() >= delay, "the lock-delay of {delay:?} was not honored");

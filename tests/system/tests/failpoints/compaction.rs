@@ -27,7 +27,7 @@ async fn survives_faults_during_checkpoint_compaction() -> Result<()> {
             File::options().write(true).open(db_file)?.set_len(INFLATED_FILE_BYTES)?;
             let outcome = harness.wait_for_failpoint_and_heal(&[victim], point, effect, &[]).await?;
             harness.run.end_fault(fault);
-            report_failpoint(point, effect, &format!("writing the checkpoint anew, {outcome}"));
+            report_failpoint(point, effect, &format!("rewriting the checkpoint, {outcome}"));
         }
     }
     harness.run.finish(&[C1, C2, C6, C7, C11]).await

@@ -46,12 +46,12 @@ impl Harness {
         let leader = self.run.cluster.wait_for_leader().await?;
         let address = self.run.cluster.node(leader).client_address();
         let applied = || applied_index(&address, leader);
-        let applied_at_kill = eventually(CLUSTER_TIMEOUT, "the leader tells what it has applied", applied).await?;
+        let applied_at_kill = eventually(CLUSTER_TIMEOUT, "the leader reports its applied index", applied).await?;
         let is_far_ahead = || async { applied().await.filter(|now| *now > applied_at_kill + LAG_ENTRIES) };
         eventually(CLUSTER_TIMEOUT, "the dead node is far behind", is_far_ahead).await?;
         let failpoints = self.failpoints(leader);
         let purges = || async { failpoints.hits("log::purge::after").await.ok() };
-        let before = eventually(CLUSTER_TIMEOUT, "the leader tells how often it has purged", purges).await?;
+        let before = eventually(CLUSTER_TIMEOUT, "the leader reports its purges", purges).await?;
         let purged = || async { purges().await.filter(|now| *now > before) };
         eventually(CLUSTER_TIMEOUT, "the log is purged past the dead node", purged).await?;
         Ok(victim)

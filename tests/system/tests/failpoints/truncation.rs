@@ -23,7 +23,7 @@ async fn survives_faults_during_log_truncation() -> Result<()> {
             let appended = || async { failpoints.hits("log::append::after").await.ok() };
             let before = eventually(CLUSTER_TIMEOUT, "the leader answers", appended).await?;
             let has_appended = || async { appended().await.filter(|now| *now > before) };
-            eventually(CLUSTER_TIMEOUT, "the leader appends what nobody hears of", has_appended).await?;
+            eventually(CLUSTER_TIMEOUT, "the leader appends entries that no follower receives", has_appended).await?;
             let others: Vec<String> =
                 followers.iter().map(|id| harness.run.cluster.node(*id).client_address()).collect();
             let elected = || async {

@@ -144,7 +144,7 @@ async fn sdk_reports_unhealthy_and_acquires_nothing_without_leader() -> Result<(
     cluster.node_mut(other).kill()?;
     let program = start_program("contend", &python, "contend.py", &cluster)?;
     let is_reported = || async { program.diagnostics().contains("Health check on").then_some(()) };
-    eventually(CLUSTER_TIMEOUT, "the SDK tells that a node is not healthy", is_reported)
+    eventually(CLUSTER_TIMEOUT, "the SDK reports that a node is not healthy", is_reported)
         .await
         .with_context(|| program.diagnostics())?;
     ensure!(program.line_count() == 0, "{}", program.diagnostics());
@@ -234,7 +234,7 @@ async fn commit_abandoned_acquire(cluster: &mut Cluster, behavior: ClientBehavio
     cluster.wait_until_all_applied().await?;
     let address = cluster.node(leader).client_address();
     let free = || async { get_lock(&address, resource).await.filter(|lock| lock.holders.is_empty()) };
-    let lock = eventually(CLUSTER_TIMEOUT, "nobody holds what nobody was given", free).await;
+    let lock = eventually(CLUSTER_TIMEOUT, "the undelivered grant is released", free).await;
     let current = get_lock(&address, resource).await;
     let lock = lock.with_context(|| format!("{resource} through node {leader} is {current:?}"))?;
     Ok(written.is_ok() && lock.last_lost() == v1::LossReason::Cancelled)

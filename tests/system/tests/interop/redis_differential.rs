@@ -110,7 +110,7 @@ impl ServerPair {
             let last: Vec<&str> = self.recent_commands.iter().map(String::as_str).collect();
             let last = last.join("\n  ");
             format!(
-                "Redis says {}, the node says {}, to the last of\n  {last}",
+                "Redis replied {}, but the node {}, to the last of\n  {last}",
                 format_reply(redis),
                 format_reply(node)
             )

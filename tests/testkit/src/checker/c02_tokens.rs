@@ -63,7 +63,7 @@ fn check_order(facts: &Facts<'_>, report: &mut Report) {
         let violation = earliest.filter(|(responded_at, _)| *responded_at < requested_at);
         report.check_no_counterexample(C2, violation, |(responded_at, greater)| {
             format!(
-                "token {greater} was answered at {responded_at}, the smaller token {token} was asked for only at {requested_at}"
+                "token {greater} was granted at {responded_at}, but the smaller token {token} was requested only at {requested_at}"
             )
         });
         let responded_at = record.completed_at.map(|responded_at| (responded_at, token));

@@ -29,7 +29,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         }
         let held = busy.get(&**lock).is_some_and(|intervals| intervals.overlaps(*invoked_at, *completed_at));
         report.check(C3, held, || {
-            format!("{lock}: a try from {invoked_at} to {completed_at} was told held, and nobody held it then")
+            format!("{lock}: a try-lock from {invoked_at} to {completed_at} was denied, but the lock was free")
         });
     }
 }
@@ -140,9 +140,9 @@ mod tests {
 
     #[test]
     fn denial_of_free_lock_is_detected() {
-        with_denial(released_lock_fixture(), 61, 70).assert_violated(C3, &["default/a", "told held", "0.061000 s"]);
+        with_denial(released_lock_fixture(), 61, 70).assert_violated(C3, &["default/a", "was denied", "0.061000 s"]);
         let between = released_lock_fixture().with_grant("a", 2, 80, 90);
-        with_denial(between, 65, 79).assert_violated(C3, &["told held"]);
+        with_denial(between, 65, 79).assert_violated(C3, &["was denied"]);
     }
 
     /// One of two attempts failed while the other kept waiting.
@@ -154,7 +154,7 @@ mod tests {
             with_denial(Fixture::default().with_call("a", 0, Some(90), Call::Acquire(wait), failed), 100, 110)
         };
         failed(2).assert_holds(C3);
-        failed(1).assert_violated(C3, &["told held"]);
+        failed(1).assert_violated(C3, &["was denied"]);
     }
 
     #[test]
@@ -163,7 +163,7 @@ mod tests {
             .with_grant("a", 1, 0, 10)
             .with_grant("a", 2, 2_000, 2_010)
             .with_release("a", 2, 2_020, 2_030);
-        with_denial(expired, 2_040, 2_050).assert_violated(C3, &["told held"]);
+        with_denial(expired, 2_040, 2_050).assert_violated(C3, &["was denied"]);
     }
 
     #[test]
@@ -181,7 +181,7 @@ mod tests {
         let unknown = || Fixture::default().with_call("a", 0, Some(100), Call::Acquire(wait()), Response::Unknown);
         with_denial(unknown(), 500, 510).assert_holds(C3);
         let cancelled = unknown().with_call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
-        with_denial(cancelled, 500, 510).assert_violated(C3, &["told held"]);
+        with_denial(cancelled, 500, 510).assert_violated(C3, &["was denied"]);
     }
 
     /// The client was killed, so only the log shows when its lease expired.
@@ -200,10 +200,10 @@ mod tests {
             log.with_call("a", 5, None, Call::Acquire(default_acquire(1)), Response::Unknown)
         };
         with_denial(log(), 1_024, 1_030).assert_holds_with_valid_log(C3);
-        with_denial(log(), 1_026, 1_030).assert_violated(C3, &["default/a", "told held"]);
+        with_denial(log(), 1_026, 1_030).assert_violated(C3, &["default/a", "was denied"]);
         let never_logged = log().with_call("c", 1_000, None, Call::Acquire(default_acquire(3)), Response::Unknown);
         let denied = never_logged.with_call("c", 1_005, Some(1_010), Call::Acquire(default_acquire(4)), Response::Held);
-        denied.assert_violated(C3, &["default/c", "told held"]);
+        denied.assert_violated(C3, &["default/c", "was denied"]);
     }
 
     /// By the time of the cancel, the lease had expired and the lock delay had started.

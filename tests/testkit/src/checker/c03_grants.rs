@@ -19,7 +19,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             let is_too_early = |later: &Record| later.completed_at.is_some_and(|done| done < acquire.invoked_at);
             report.check_no_counterexample(C3, earliest.filter(|(_, later)| is_too_early(later)), |(greater, later)| {
                 format!(
-                    "{lock}: token {greater} was answered at {}, the smaller token {token} was asked for only at {}",
+                    "{lock}: token {greater} was granted at {}, but the smaller token {token} was requested only at {}",
                     later.completed_at.unwrap_or_default(),
                     acquire.invoked_at
                 )

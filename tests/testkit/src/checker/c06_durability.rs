@@ -80,7 +80,7 @@ fn describe_violation(log: &LogFacts<'_>, record: &Record, completed_at: crate::
     let (last, lock, worker) =
         (log.log.committed_entries().last().map_or(0, |entry| entry.index), &record.lock, record.worker);
     format!(
-        "{lock}: worker {worker} was answered {:?} to {:?} at {completed_at}; the log of node {}, which ends at index {last}, \
+        "{lock}: worker {worker} received {:?} for {:?} at {completed_at}; the log of node {}, which ends at index {last}, \
          does not say so once",
         record.response, record.call, log.log.node
     )

@@ -49,7 +49,7 @@ fn check_real_time(facts: &Facts<'_>, report: &mut Report) {
             report.check(C11, ahead <= i128::from(facts.bounds.rounding_error_ms) * 1_000_000, || {
                 let start = format!("{} ms at index {} (sent at {})", first.log_time, first.index, first.sent_at);
                 let end =
-                    format!("{} ms at index {} (answered at {})", entry.log_time, entry.index, entry.completed_at);
+                    format!("{} ms at index {} (acknowledged at {})", entry.log_time, entry.index, entry.completed_at);
                 format!("log time ran ahead of real time by {} µs: from {start} to {end}", ahead / 1_000)
             });
         }

@@ -63,7 +63,7 @@ impl<'a> CompletedWrites<'a> {
         let (lock, sent, index) = (&*read.lock, read.invoked_at, self.highest_index);
         report.check(C12, revision >= index, || {
             format!(
-                "{lock}: the read sent at {sent} is of revision {revision}, but index {index} had been answered before"
+                "{lock}: the read sent at {sent} is of revision {revision}, but index {index} had been acknowledged before"
             )
         });
         for ObservedHolder { token, mode, .. } in holders {

@@ -87,7 +87,7 @@ fn build_if_stale(arguments: &[&str], program: &Path) -> Result<PathBuf> {
 
 fn cargo_build(arguments: &[&str]) -> Result<()> {
     let profile = profile_dir()?;
-    let target = profile.parent().context("the profile's folder lies in no target folder")?;
+    let target = profile.parent().context("cannot find the target directory")?;
     let is_optimized = std::env::var_os(OPTIMIZED_VARIABLE).is_some();
     let mut build = if is_optimized { optimized_cargo_command() } else { cargo_command() };
     build.arg("build").args(arguments).arg("--target-dir").arg(target);
@@ -95,7 +95,7 @@ fn cargo_build(arguments: &[&str]) -> Result<()> {
         build.arg("--release");
     }
     build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
-    let status = build.status().context("cargo does not start")?;
+    let status = build.status().context("cannot start cargo")?;
     ensure!(status.success(), "`cargo build {}` failed: {status}", arguments.join(" "));
     Ok(())
 }
@@ -104,9 +104,9 @@ fn cargo_build(arguments: &[&str]) -> Result<()> {
 /// …/target/debug/deps/test-0123 and …/target/debug/failover.
 pub fn profile_dir() -> Result<PathBuf> {
     let executable = std::env::current_exe()?;
-    let mut profile = executable.parent().context("this program lies in no folder")?;
+    let mut profile = executable.parent().context("cannot find the target directory")?;
     if profile.ends_with("deps") || profile.ends_with("examples") {
-        profile = profile.parent().context("deps lies in no folder")?;
+        profile = profile.parent().context("cannot find the target directory")?;
     }
     Ok(profile.to_owned())
 }

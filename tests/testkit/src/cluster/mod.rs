@@ -222,7 +222,7 @@ impl Cluster {
             (local.member_id != old_raft_id && local.catching_up.is_none() && status.trouble.is_empty())
                 .then_some(local.member_id)
         };
-        self.wait_for(&format!("node {id} is a voter with a new folder"), joined).await
+        self.wait_for(&format!("node {id} is a voter with a new data directory"), joined).await
     }
 
     /// Like [`eventually`], but the error includes the end of every node's output.

@@ -77,7 +77,7 @@ pub(super) fn run_tool<'a>(program: &str, arguments: impl IntoIterator<Item = &'
     let path = std::env::var("PATH").unwrap_or_default() + ":/usr/sbin:/sbin";
     let mut command = Command::new(program);
     command.args(arguments).env("PATH", path).stdin(Stdio::null()).stdout(Stdio::null());
-    let Output { status, stderr, .. } = command.output().with_context(|| format!("{program} does not start"))?;
+    let Output { status, stderr, .. } = command.output().with_context(|| format!("cannot start {program}"))?;
     ensure!(status.success(), "{program}: {status}: {}", String::from_utf8_lossy(&stderr).trim());
     Ok(())
 }

@@ -23,7 +23,7 @@ pub(super) const USAGE: &str =
   --level L     the format level of the cluster (drawn from the seed); at level 3, Hold breaks promises
   --round-trip MS  between sites; 0 is a single site (drawn from the seed: up to 300 in a third of the seeds)
   --websocket   every seed has clients on /v1/connect instead of Redis, Dapr and watches (default: even seeds without access tokens)
-  --without FAULTS  these, with commas between them, do not come about where they are drawn
+  --without FAULTS  skip these comma-separated faults when they are drawn
   --only FAULT  every fault that is drawn is this one
   --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; two with a comma between them; or any, or none (any in half of the seeds, none with --only)
   --backlog KIND  what followers lack when lasting faults begin: none, few-entries, log or snapshot (drawn from the seed)

@@ -62,7 +62,7 @@ pub(crate) async fn collect_holds(programs: Vec<Program>, timeout: Duration) -> 
     for program in programs {
         let name = program.name().to_owned();
         for line in program.finish(timeout).await? {
-            holds.push(line.parse::<Hold>().with_context(|| format!("{name} said {line:?}"))?);
+            holds.push(line.parse::<Hold>().with_context(|| format!("{name} printed {line:?}"))?);
         }
     }
     Ok(holds)

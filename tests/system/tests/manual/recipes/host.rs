@@ -49,7 +49,7 @@ impl Host {
 
     pub(crate) async fn wait_for_output(&self, text: &str) -> Result<()> {
         let has_printed = || async { self.output().contains(text).then_some(()) };
-        let outcome = eventually(CLUSTER_TIMEOUT, &format!("{} says {text:?}", self.name), has_printed).await;
+        let outcome = eventually(CLUSTER_TIMEOUT, &format!("{} prints {text:?}", self.name), has_printed).await;
         outcome.with_context(|| self.output())
     }
 
@@ -86,7 +86,7 @@ impl Drop for Host {
 /// Waits until a host has printed `text`, and returns its index.
 pub(crate) async fn wait_for_first_to_print(hosts: &[Host], text: &str) -> Result<usize> {
     let check = || async { hosts.iter().position(|host| host.output().contains(text)) };
-    let outcome = eventually(CLUSTER_TIMEOUT, &format!("somebody says {text:?}"), check).await;
+    let outcome = eventually(CLUSTER_TIMEOUT, &format!("a host prints {text:?}"), check).await;
     outcome.with_context(|| hosts.iter().map(|host| format!("{}: {}\n", host.name, host.output())).collect::<String>())
 }
 

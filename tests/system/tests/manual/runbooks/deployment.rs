@@ -202,7 +202,7 @@ impl Deployment {
             .stdin(Stdio::null())
             .kill_on_drop(true)
             .output();
-        let output = timeout(CLUSTER_TIMEOUT, running).await.with_context(|| format!("`{command}` does not end"))??;
+        let output = timeout(CLUSTER_TIMEOUT, running).await.with_context(|| format!("`{command}` timed out"))??;
         let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         ensure!(output.status.success(), "`{command}` on machine {id}: {}\n{printed}", output.status);
         Ok(printed)

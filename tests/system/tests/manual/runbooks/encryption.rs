@@ -101,7 +101,7 @@ pub(crate) async fn rotate_secret(deployment: &mut Deployment, runbook: &mut Run
                 && status_output.contains("Start the next rotation step") != is_last
         };
         let status_output = || async { deployment.run_in_shell(1, &status).await.ok().filter(is_done).map(drop) };
-        eventually(CLUSTER_TIMEOUT, &format!("the status says that {round} is over"), status_output).await?;
+        eventually(CLUSTER_TIMEOUT, &format!("the status reports that {round} is over"), status_output).await?;
         load.finish(round).await?;
         deployment.enable_client_tls()?;
     }

@@ -223,7 +223,7 @@ pub(crate) async fn recover_from_quorum_loss(deployment: &mut Deployment, runboo
         output.contains("unreachable: 2, 3").then_some(())
     };
     if let Err(error) = eventually(CLUSTER_TIMEOUT, "/readyz names the silent nodes", lists_unreachable).await {
-        return Err(error.context(format!("it says: {}", deployment.run_in_shell(1, readyz_command).await?)));
+        return Err(error.context(format!("/readyz returned: {}", deployment.run_in_shell(1, readyz_command).await?)));
     }
     deployment.run(2, START_COMMAND).await?;
     deployment.run(3, START_COMMAND).await.map(drop)

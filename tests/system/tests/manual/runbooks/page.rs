@@ -47,11 +47,11 @@ const SKIPPED_COMMANDS: [(&str, &str); 12] = [
     ("systemctl start", "names a verb"),
     ("kubectl", "needs Kubernetes; tests/scripts/deploy/kubernetes runs docs/kubernetes.md"),
     ("timedatectl", "changes the clock of the machine"),
-    ("dmesg", "tells of the whole machine"),
-    ("iostat", "tells of the whole machine"),
-    ("nc", "tells of the whole machine"),
-    ("pgrep", "tells of the whole machine"),
-    ("ss", "tells of the whole machine"),
+    ("dmesg", "reports on the whole machine"),
+    ("iostat", "reports on the whole machine"),
+    ("nc", "reports on the whole machine"),
+    ("pgrep", "reports on the whole machine"),
+    ("ss", "reports on the whole machine"),
 ];
 
 struct PageCommand {
@@ -74,7 +74,7 @@ impl Runbook {
         let Self { page, heading, line, .. } = self;
         let next = self.commands.pop_front();
         let PageCommand { text, line } =
-            next.with_context(|| format!("{page}:{line}: {heading:?} has no `{prefix} …` any more: follow it anew"))?;
+            next.with_context(|| format!("{page}:{line}: {heading:?} has no `{prefix} …` any more: update this test"))?;
         ensure!(text.starts_with(prefix), "{page}:{line}: expected `{prefix} …`, got `{text}`: update the test");
         Ok(text)
     }

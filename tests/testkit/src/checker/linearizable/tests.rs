@@ -173,7 +173,7 @@ fn lock_assumed_held_after_next_grant_is_detected() {
     let fixture =
         |at| Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 20, 1_200).with_assume_held("a", 1, at);
     fixture(1_100).assert_holds(Linearizable);
-    fixture(1_201).assert_violated(Linearizable, &["token 1, which was said to hold it", "1.201000 s"]);
+    fixture(1_201).assert_violated(Linearizable, &["token 1, which was reported to hold it", "1.201000 s"]);
 }
 
 #[test]
