@@ -1,4 +1,5 @@
-# Runs a rotating part of each long tier every night. To repeat a job locally: .ci/scheduled TIER RUN_NUMBER
+# Runs a rotating part of each long tier every night, with seeds that derive from the run number.
+# To repeat a job locally: .ci/scheduled TIER RUN_NUMBER
 name: scheduled
 on:
   schedule:
@@ -33,6 +34,8 @@ jobs:
           - instruction-counts
           - failpoints
           - nemesis
+          - lasting-faults
+          - sim-faults
           - model-check
           - fuzz
           - waiters
@@ -48,6 +51,8 @@ jobs:
           - portability
     runs-on: ubuntu-24.04
     timeout-minutes: 180
+    # A shared runner can miss the time limits of this tier. Its job then fails, but the workflow does not.
+    continue-on-error: ${{ matrix.tier == 'lasting-faults' }}
     steps:
       - uses: actions/checkout@v4
         with:

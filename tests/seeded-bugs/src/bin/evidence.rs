@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, bail};
 use clap::Parser;
 use leasehold_seeded_bugs::evidence::{
-    LongTier, Slice, SliceResults, long_tiers, run_slice, source_fingerprint, summary_table,
+    LongTier, Slice, SliceResults, first_seed, long_tiers, run_slice, source_fingerprint, summary_table,
 };
 use leasehold_testkit::cluster::{last_lines, profile_dir};
 use leasehold_testkit::workspace_root;
@@ -23,7 +23,7 @@ const LOG_TAIL_LINES: usize = 60;
 struct EvidenceArgs {
     /// Tiers or individual slices to run (default: all)
     names: Vec<String>,
-    /// Run only the slices of the scheduled workflow's run with this number
+    /// Run only the slices of the scheduled workflow's run with this number, with its seeds
     #[arg(long, value_name = "NUMBER")]
     scheduled_run: Option<usize>,
     /// Also rerun slices that have already passed on these sources
@@ -41,8 +41,11 @@ async fn main() -> Result<ExitCode> {
     let bin_dir = profile_dir()?;
     let dir = bin_dir.parent().context("cannot find the target directory")?.join("evidence");
     std::fs::create_dir_all(&dir)?;
-    let tiers = long_tiers()?;
-    let mut results = SliceResults::read(&dir.join("results.json"), &source_fingerprint(&workspace)?)?;
+    let seed = first_seed(arguments.scheduled_run.unwrap_or(0));
+    println!("first seed: {seed}");
+    let tiers = long_tiers(seed)?;
+    let results_file = dir.join(format!("results-{seed}.json"));
+    let mut results = SliceResults::read(&results_file, &source_fingerprint(&workspace)?)?;
     let selected = selected_slices(&arguments, &tiers)?;
     if arguments.list {
         for slice in selected {
@@ -64,7 +67,8 @@ async fn main() -> Result<ExitCode> {
         if !outcome.passed {
             println!("{}", last_lines(&String::from_utf8_lossy(&std::fs::read(&log)?), LOG_TAIL_LINES));
             println!("all of its output: {}", log.display());
-            println!("repeat with: tests/run evidence {}", slice.name);
+            let run = arguments.scheduled_run.map(|number| format!(" --scheduled-run {number}")).unwrap_or_default();
+            println!("repeat with: tests/run evidence{run} {}", slice.name);
             failed.push(slice.name.clone());
         }
         results.record(&slice.name, outcome)?;

@@ -10,7 +10,7 @@ mod results;
 mod runner;
 mod table;
 
-pub use plan::{LongTier, Slice, SliceStep, long_tiers};
+pub use plan::{LongTier, Slice, SliceStep, first_seed, long_tiers};
 pub use results::{SliceOutcome, SliceResults, source_fingerprint};
 pub use runner::run_slice;
 pub use table::summary_table;

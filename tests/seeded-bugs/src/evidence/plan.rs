@@ -39,11 +39,11 @@ pub enum SliceStep {
 }
 
 /// Total number of simulation seeds. Each seed is run twice, and the two runs are compared.
-const SIM_SEED_COUNT: u64 = 2000;
-const SEEDS_PER_SLICE: u64 = 10;
+const SIM_SEED_COUNT: usize = 2000;
+const SEEDS_PER_SLICE: usize = 10;
 /// Number of slices into which the short nemesis runs are divided.
-const NEMESIS_SLICE_COUNT: u64 = 100;
-const NEMESIS_RUNS_PER_SLICE: u64 = 4;
+const NEMESIS_SLICE_COUNT: usize = 100;
+const NEMESIS_RUNS_PER_SLICE: usize = 4;
 const MOVE_SEQUENCE_COUNT: usize = 300;
 const SEQUENCES_PER_SLICE: usize = 50;
 const PATCHES_PER_SLICE: usize = 2;
@@ -51,14 +51,24 @@ const PATCHES_PER_SLICE: usize = 2;
 const SLICES_PER_RUN: usize = 10;
 /// Total time for all fuzz targets of a slice.
 const FUZZ_SECONDS: &str = "60";
+/// More than any tier uses, so that no two scheduled runs share a seed.
+const SEEDS_PER_RUN: usize = 100_000;
 
-pub fn long_tiers() -> Result<Vec<LongTier>> {
+/// Returns the first seed of the scheduled run with this number. A run by hand has the number 0.
+#[must_use]
+pub fn first_seed(run_number: usize) -> usize {
+    1 + run_number * SEEDS_PER_RUN
+}
+
+pub fn long_tiers(seed: usize) -> Result<Vec<LongTier>> {
     Ok(vec![
-        simulation_tier(),
+        simulation_tier(seed),
         seeded_bugs_tier()?,
         instruction_counts_tier(),
         failpoints_tier(),
-        nemesis_tier(),
+        nemesis_tier(seed),
+        lasting_faults_tier(seed),
+        sim_faults_tier(),
         model_check_tier(),
         fuzz_tier(),
         ignored_tests_tier("waiters", "cluster", ""),
@@ -66,8 +76,8 @@ pub fn long_tiers() -> Result<Vec<LongTier>> {
         // Each test keeps two cores busy. Side by side, they exceed the libraries' own timeouts.
         ignored_tests_tier("libraries", "interop", "--test-threads 1"),
         ignored_tests_tier("runbooks", "manual", ""),
-        moves_tier(),
-        zoo_tier()?,
+        moves_tier(seed),
+        zoo_tier(seed)?,
         fence_tier(),
         released_tier(),
         packages_tier(),
@@ -104,13 +114,13 @@ fn build_and_run(program: &'static str, args: Vec<String>) -> Vec<SliceStep> {
     vec![build_step(&format!("--bin {program}")), SliceStep::Program(program, args)]
 }
 
-fn simulation_tier() -> LongTier {
-    let slices = (1..=SIM_SEED_COUNT).step_by(usize::try_from(SEEDS_PER_SLICE).unwrap_or(usize::MAX)).map(|first| {
+fn simulation_tier(first_seed: usize) -> LongTier {
+    let slices = (first_seed..first_seed + SIM_SEED_COUNT).step_by(SEEDS_PER_SLICE).map(|first| {
         let run = format!("--seeds {SEEDS_PER_SLICE} --steps 10000 --seed {first}");
         new_slice("simulation", &format!("seed-{first}"), build_and_run("sim", split_args(&run)))
     });
     // Long enough for the cluster to discard its records of old holds.
-    let long = split_args("--seeds 4 --seed 6 --steps 75000 --clients 1 --once");
+    let long = split_args(&format!("--seeds 4 --seed {} --steps 75000 --clients 1 --once", first_seed + 5));
     let long = new_slice("simulation", "long", build_and_run("sim", long));
     LongTier { name: "simulation", slices: slices.chain([long]).collect() }
 }
@@ -145,18 +155,18 @@ fn failpoints_tier() -> LongTier {
     LongTier { name: "failpoints", slices: slices.collect() }
 }
 
-fn nemesis_tier() -> LongTier {
+fn nemesis_tier(first_seed: usize) -> LongTier {
     let steps = |run: String| {
         vec![build_step("--bin leasehold --bin nemesis"), SliceStep::Program("nemesis", split_args(&run))]
     };
     let short = (0..NEMESIS_SLICE_COUNT).map(|number| {
-        let seed = 1 + number * NEMESIS_RUNS_PER_SLICE;
+        let seed = first_seed + number * NEMESIS_RUNS_PER_SLICE;
         let size = if number % 3 == 2 { "--nodes 5 --at-once 2" } else { "--at-once 4" };
         let run =
             format!("--short --runs {NEMESIS_RUNS_PER_SLICE} {size} --seed {seed} --out target/nemesis/seed-{seed}");
         new_slice("nemesis", &format!("seed-{seed}"), steps(run))
     });
-    let tokens = steps("--short --workload tokens --seed 1 --out target/nemesis/tokens".to_owned());
+    let tokens = steps(format!("--short --workload tokens --seed {first_seed} --out target/nemesis/tokens"));
     LongTier { name: "nemesis", slices: short.chain([new_slice("nemesis", "tokens", tokens)]).collect() }
 }
 
@@ -189,13 +199,36 @@ fn fuzz_tier() -> LongTier {
     LongTier { name: "fuzz", slices: slices.into() }
 }
 
-/// Returns a slice that builds the product, and runs a script with the slice's name as its argument.
-fn script_slice(tier: &str, script: &'static str, name: &str) -> Slice {
-    new_slice(tier, name, vec![build_step("--bin leasehold"), SliceStep::Script(script, split_args(name))])
+/// Returns a slice that builds the product in `profile`, and passes `script` with its arguments to `tests/run`.
+fn script_slice(tier: &str, name: &str, profile: &str, script: &str) -> Slice {
+    let build = build_step(&format!("--profile {profile} --bin leasehold"));
+    new_slice(tier, name, vec![build, SliceStep::Script("tests/run", split_args(script))])
 }
 
-fn moves_tier() -> LongTier {
-    let slices = (0..MOVE_SEQUENCE_COUNT).step_by(SEQUENCES_PER_SLICE).map(|first| {
+/// These checks have limits in real time, which a shared machine can miss.
+fn lasting_faults_tier(seed: usize) -> LongTier {
+    let slices = [
+        ("sick-nodes-3", "faults/sick-nodes"),
+        ("sick-nodes-5", "faults/sick-nodes --nodes 5"),
+        ("sick-nodes-dead-follower", "faults/sick-nodes --nodes 5 --dead-follower"),
+        ("five-sites", &format!("faults/distant-sites --seed {seed}")),
+        ("three-sites", &format!("faults/distant-sites --seed {seed} --sites 2+2+1")),
+        ("mixed-versions", "check/released failover"),
+        ("mixed-versions-distant", "check/released failover --round-trip 150"),
+        ("slow-locks", &format!("faults/slow-locks --seed {seed}")),
+        ("monitoring", "deploy/monitoring"),
+    ]
+    .map(|(name, script)| script_slice("lasting-faults", name, "release", script));
+    LongTier { name: "lasting-faults", slices: slices.into() }
+}
+
+fn sim_faults_tier() -> LongTier {
+    let steps = build_and_run("seeded-bugs", split_args("--simulation"));
+    LongTier { name: "sim-faults", slices: vec![new_slice("sim-faults", "all", steps)] }
+}
+
+fn moves_tier(first_seed: usize) -> LongTier {
+    let slices = (first_seed..first_seed + MOVE_SEQUENCE_COUNT).step_by(SEQUENCES_PER_SLICE).map(|first| {
         let seeds = format!("--config env.LEASEHOLD_MOVE_SEEDS='{first}..{}'", first + SEQUENCES_PER_SLICE);
         let run = format!("test --locked --workspace {seeds} --test interop careless_operator -- --nocapture");
         new_slice("moves", &format!("seed-{first}"), vec![SliceStep::Cargo(split_args(&run))])
@@ -203,12 +236,14 @@ fn moves_tier() -> LongTier {
     LongTier { name: "moves", slices: slices.collect() }
 }
 
-fn zoo_tier() -> Result<LongTier> {
+fn zoo_tier(first_seed: usize) -> Result<LongTier> {
     let mut slices = Vec::new();
-    for entry in std::fs::read_dir(workspace_root().join("tests/zoo/programs"))? {
+    for entry in std::fs::read_dir(workspace_root().join("tests/scripts/lib/zoo/programs"))? {
         let file = entry?.file_name().to_string_lossy().into_owned();
         let name = file.split_once('.').map(|(name, _)| name).filter(|name| *name != "ledger");
-        slices.extend(name.map(|name| script_slice("zoo", "tests/scripts/faults/zoo", name)));
+        slices.extend(
+            name.map(|name| script_slice("zoo", name, "dev", &format!("faults/zoo --first-seed {first_seed} {name}"))),
+        );
     }
     slices.sort_by_key(|slice| slice.name.clone());
     Ok(LongTier { name: "zoo", slices })
@@ -218,7 +253,7 @@ fn fence_tier() -> LongTier {
     // The packages of MySQL and MariaDB conflict, and the nightly job has MySQL.
     let slices = ["sqlite", "postgresql", "pgbouncer", "mysql", "mariadb"].map(|database| Slice {
         is_scheduled: database != "mariadb",
-        ..script_slice("fence", "tests/scripts/faults/fence", database)
+        ..script_slice("fence", database, "dev", &format!("faults/fence {database}"))
     });
     LongTier { name: "fence", slices: slices.into() }
 }
@@ -287,7 +322,7 @@ mod tests {
 
     #[test]
     fn consecutive_runs_cover_every_scheduled_slice() {
-        for tier in long_tiers().unwrap() {
+        for tier in long_tiers(1).unwrap() {
             let names: BTreeSet<&str> = tier.slices.iter().map(|slice| slice.name.as_str()).collect();
             assert_eq!(names.len(), tier.slices.len(), "slice names are unique");
             let runs = 1_000..1_000 + tier.slices.len().div_ceil(SLICES_PER_RUN);
@@ -299,11 +334,24 @@ mod tests {
     }
 
     #[test]
+    fn scheduled_runs_never_repeat_a_seeded_slice() {
+        let mut seen = BTreeSet::new();
+        for number in 1..=50 {
+            let mut tiers = long_tiers(first_seed(number)).unwrap();
+            tiers.retain(|tier| ["simulation", "nemesis", "moves", "zoo"].contains(&tier.name));
+            assert_eq!(tiers.len(), 4);
+            for slice in tiers.iter().flat_map(|tier| tier.slices_for_run(number)) {
+                assert!(seen.insert(format!("{:?}", slice.steps)), "run {number} repeats {}", slice.name);
+            }
+        }
+    }
+
+    #[test]
     fn scheduled_workflow_lists_every_tier() {
         let path = workspace_root().join(".github/workflows/scheduled.yml");
         let workflow = std::fs::read_to_string(path).unwrap();
         let after_key = workflow.lines().map(str::trim).skip_while(|line| *line != "tier:").skip(1);
         let listed: Vec<&str> = after_key.map_while(|line| line.strip_prefix("- ")).collect();
-        assert_eq!(listed, long_tiers().unwrap().iter().map(|tier| tier.name).collect::<Vec<_>>());
+        assert_eq!(listed, long_tiers(1).unwrap().iter().map(|tier| tier.name).collect::<Vec<_>>());
     }
 }
