@@ -1,11 +1,11 @@
-//! Runs cargo or the simulation in the scratch workspace, with a timeout.
+//! Runs cargo, the simulation or a script in the scratch workspace, with a timeout.
 
 use std::fs::File;
 use std::path::Path;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use leasehold_testkit::child::{self, run_with_timeout};
 use tokio::process::Command;
 
@@ -42,6 +42,19 @@ impl ScratchWorkspace {
         let mut command = Command::new(self.target_dir().join("debug/sim"));
         command.args(args);
         self.run(command, log_dir, limit).await
+    }
+
+    /// Fails if the script could not run its checks, because a missing tool must not count as a caught bug.
+    pub(super) async fn run_script(&self, args: &[&str], log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
+        let mut command = Command::new(std::path::absolute(self.source_dir().join("tests/run"))?);
+        command.args(args);
+        let output = self.run(command, log_dir, limit).await?;
+        ensure!(
+            output.succeeded() || output.stderr.contains("AssertionError"),
+            "cannot run {args:?}: {}",
+            output.stderr
+        );
+        Ok(output)
     }
 
     /// Runs `command` with its output redirected to files in `log_dir`, because a test may print more than a pipe can

@@ -8,6 +8,7 @@ use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::last_lines;
 
 use super::child::ChildOutput;
+use super::suite::SuiteKind;
 use super::{CatchingTests, Patch, ScratchWorkspace, Suite, TestSelector};
 
 /// Time after which a build is considered hung.
@@ -125,10 +126,10 @@ impl SuiteRunner {
     ) -> Result<SuiteOutcome> {
         self.build(scratch, suite, selector).await?;
         let args = suite.run_args(selector);
-        let output = if suite.is_cargo_test() {
-            scratch.run_cargo(&args, &self.output_dir, suite.timeout).await?
-        } else {
-            scratch.run_simulation(&args, &self.output_dir, suite.timeout).await?
+        let output = match suite.kind {
+            SuiteKind::Tests { .. } => scratch.run_cargo(&args, &self.output_dir, suite.timeout).await?,
+            SuiteKind::Simulation => scratch.run_simulation(&args, &self.output_dir, suite.timeout).await?,
+            SuiteKind::Script(_) => scratch.run_script(&args, &self.output_dir, suite.timeout).await?,
         };
         *test_time += output.elapsed;
         if !output.succeeded() {

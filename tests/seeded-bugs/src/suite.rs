@@ -13,17 +13,19 @@ pub struct Suite {
     pub description: &'static str,
     /// Arguments of an additional cargo command that builds a binary for the suite. Empty if none is needed.
     extra_build_args: &'static [&'static str],
-    kind: SuiteKind,
+    pub(super) kind: SuiteKind,
     /// Time after which a run is considered hung. About ten times the normal duration on two cores.
     pub timeout: Duration,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum SuiteKind {
+pub(super) enum SuiteKind {
     /// Runs `cargo test` on the given targets of a package.
     Tests { package: &'static str, targets: &'static [&'static str] },
     /// Runs the simulation over a range of seeds.
     Simulation,
+    /// Runs `tests/run` with these arguments. The script must report a violation with an `AssertionError`.
+    Script(&'static [&'static str]),
 }
 
 const SECONDS_PER_MINUTE: u64 = 60;
@@ -37,7 +39,7 @@ const SIM_STEPS: &str = "10000";
 const FIRST_SEED: &str = "1";
 
 /// All suites, cheapest first.
-pub static SUITES: [Suite; 8] = [
+pub static SUITES: [Suite; 10] = [
     Suite {
         name: "state-machine",
         description: "the state machine, its storage, and what failed elsewhere",
@@ -71,6 +73,20 @@ pub static SUITES: [Suite; 8] = [
         description: "calls and APIs of a real node",
         extra_build_args: &[],
         kind: SuiteKind::Tests { package: "leasehold-frontend", targets: LIB_AND_TEST_TARGETS },
+        timeout: Duration::from_secs(10 * SECONDS_PER_MINUTE),
+    },
+    Suite {
+        name: "commands",
+        description: "the command line, with real nodes and a real Redis",
+        extra_build_args: &[],
+        kind: SuiteKind::Tests { package: "leasehold", targets: &["--test", "cli"] },
+        timeout: Duration::from_secs(10 * SECONDS_PER_MINUTE),
+    },
+    Suite {
+        name: "fence",
+        description: "the rules of the fence on SQLite",
+        extra_build_args: &[],
+        kind: SuiteKind::Script(&["faults/fence", "--takeovers", "0", "sqlite"]),
         timeout: Duration::from_secs(10 * SECONDS_PER_MINUTE),
     },
     Suite {
@@ -120,7 +136,7 @@ impl Suite {
         commands
     }
 
-    /// Returns the arguments for cargo, or for the simulation, that run the tests that `selector` selects.
+    /// Returns the arguments for cargo, the simulation or the script that run the tests that `selector` selects.
     #[must_use]
     pub fn run_args<'a>(&self, selector: &'a TestSelector) -> Vec<&'a str> {
         match self.kind {
@@ -129,6 +145,7 @@ impl Suite {
                 let targets = selector.effective_targets(targets);
                 ["test", "-p", package].into_iter().chain(targets).chain(["--"]).chain(filter).collect()
             }
+            SuiteKind::Script(args) => args.to_vec(),
             SuiteKind::Simulation => {
                 let seed = selector.filter.as_str();
                 let [count, first] = if seed.is_empty() { [SIM_SEED_COUNT, FIRST_SEED] } else { ["1", seed] };
@@ -138,7 +155,6 @@ impl Suite {
         }
     }
 
-    /// Returns whether the suite runs `cargo test` rather than the simulation.
     #[must_use]
     pub fn is_cargo_test(&self) -> bool {
         matches!(self.kind, SuiteKind::Tests { .. })

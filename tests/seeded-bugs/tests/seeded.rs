@@ -23,13 +23,8 @@ fn seeded_bugs_change_only_product_code() {
     for patch in load_patches().unwrap() {
         for (path, _) in patch.apply(&workspace_root()).unwrap() {
             let path = path.display().to_string();
-            let product =
-                ["platform", "state-machine", "consensus", "frontend", "client", "redis", "cli-support", "leasehold"];
-            assert!(
-                product.iter().any(|name| path.starts_with(&format!("crates/{name}/src/"))),
-                "{}: {path}",
-                patch.name
-            );
+            let is_source = path.starts_with("crates/") && path.split('/').nth(2) == Some("src");
+            assert!(is_source || path.starts_with("deploy/fence/"), "{}: {path}", patch.name);
         }
     }
 }

@@ -64,7 +64,8 @@ class Server:
 
     def run_checked(self, database: str, script: str, user: str = OWNER, *options: str) -> None:
         result = self.run(database, script, user, *options)
-        assert result.returncode == 0, result.stderr
+        if result.returncode != 0:
+            raise RuntimeError(result.stderr)
 
     def administer(self, script: str) -> None:
         self.run_checked("postgres" if self.dialect == "postgresql" else "mysql", script, self.admin)
