@@ -101,7 +101,7 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     ensure!(has_request_in_flight(&records), "the killed process should leave a request in flight");
     records.extend(more);
     cluster.wait_until_all_applied().await?;
-    let node_logs = cluster.stop_and_dump_logs(None)?;
+    let node_logs = cluster.stop_and_dump_logs()?;
     let report =
         check(&CheckerInput { history: History { records, faults: Vec::new() }, node_logs, ..CheckerInput::default() });
     ensure!(report.is_clean(), "{report}");

@@ -129,51 +129,9 @@ impl TestRun {
     ///
     /// The cluster must make progress, all nodes must converge, and every invariant must hold on the history and the
     /// logs. Each of `required_invariants` must have been exercised at least once.
-    pub async fn finish(self, required_invariants: &[Invariant]) -> Result<()> {
-        self.check_invariants(None, required_invariants).await
-    }
-
-    /// Like `finish`, but ignores the log of a node that is permanently lost.
-    pub async fn finish_without_node(self, lost_node: u64, required_invariants: &[Invariant]) -> Result<()> {
-        self.check_invariants(Some(lost_node), required_invariants).await
-    }
-
-    /// Ends the run and returns the checker's report, even if it has violations. For tests that expect violations.
-    pub async fn checker_report(&mut self) -> Result<Report> {
-        Ok(check(&self.collect_checker_input(None).await?.0))
-    }
-
     #[expect(clippy::print_stderr, reason = "prints the run's summary")]
-    async fn collect_checker_input(&mut self, lost_node: Option<u64>) -> Result<(CheckerInput, Recovery)> {
-        let (healed_at, granted) = (Moment::now(), self.workload.grant_count());
-        // The checker decides whether there was enough progress.
-        if let Err(error) = self.wait_for_progress().await {
-            eprintln!("{}: after the faults: {error:#}", self.name);
-        }
-        let new_grants = self.workload.grant_count() - granted;
-        let history = self.workload.finish().await;
-        let counts = history.counts_by_kind();
-        eprintln!("{}: {} records: {counts:?}", self.name, history.records.len());
-        self.cluster.wait_until_all_applied().await?;
-        let recovery = self.cluster.wait_for_final_state(healed_at, 2 * CLUSTER_TIMEOUT, new_grants).await;
-        let mut node_logs = self.cluster.stop_and_dump_logs(lost_node)?;
-        // All nodes take a snapshot at the same entry. If that was the last entry, no log has anything to replay.
-        // Restart the nodes in that case, because each election appends an entry.
-        while node_logs.iter().all(|log| log.entries.len() < REPLAYABLE_ENTRIES_MIN) {
-            for id in self.cluster.ids().into_iter().filter(|id| Some(*id) != lost_node) {
-                let node = self.cluster.node_mut(id);
-                node.clear_startup_failpoints();
-                node.start()?;
-            }
-            self.cluster.wait_until_all_applied().await?;
-            node_logs = self.cluster.stop_and_dump_logs(lost_node)?;
-        }
-        Ok((CheckerInput { history, node_logs, ..CheckerInput::default() }, recovery))
-    }
-
-    #[expect(clippy::print_stderr, reason = "prints the run's summary")]
-    async fn check_invariants(mut self, lost_node: Option<u64>, required_invariants: &[Invariant]) -> Result<()> {
-        let (checker_input, recovery) = self.collect_checker_input(lost_node).await?;
+    pub async fn finish(mut self, required_invariants: &[Invariant]) -> Result<()> {
+        let (checker_input, recovery) = self.collect_checker_input().await?;
         let mut report = check(&checker_input);
         check_progress(&recovery, &mut report);
         eprintln!("{report}");
@@ -185,6 +143,39 @@ impl TestRun {
         ensure!(report.is_clean(), "the evidence is kept in {}:\n{report}", artifacts_dir.display());
         ensure!(are_covered, "some of {required_invariants:?} had nothing to show:\n{report}");
         Ok(())
+    }
+
+    /// Ends the run and returns the checker's report, even if it has violations. For tests that expect violations.
+    pub async fn checker_report(&mut self) -> Result<Report> {
+        Ok(check(&self.collect_checker_input().await?.0))
+    }
+
+    #[expect(clippy::print_stderr, reason = "prints the run's summary")]
+    async fn collect_checker_input(&mut self) -> Result<(CheckerInput, Recovery)> {
+        let (healed_at, granted) = (Moment::now(), self.workload.grant_count());
+        // The checker decides whether there was enough progress.
+        if let Err(error) = self.wait_for_progress().await {
+            eprintln!("{}: after the faults: {error:#}", self.name);
+        }
+        let new_grants = self.workload.grant_count() - granted;
+        let history = self.workload.finish().await;
+        let counts = history.counts_by_kind();
+        eprintln!("{}: {} records: {counts:?}", self.name, history.records.len());
+        self.cluster.wait_until_all_applied().await?;
+        let recovery = self.cluster.wait_for_final_state(healed_at, 2 * CLUSTER_TIMEOUT, new_grants).await;
+        let mut node_logs = self.cluster.stop_and_dump_logs()?;
+        // All nodes take a snapshot at the same entry. If that was the last entry, no log has anything to replay.
+        // Restart the nodes in that case, because each election appends an entry.
+        while node_logs.iter().all(|log| log.entries.len() < REPLAYABLE_ENTRIES_MIN) {
+            for id in self.cluster.ids() {
+                let node = self.cluster.node_mut(id);
+                node.clear_startup_failpoints();
+                node.start()?;
+            }
+            self.cluster.wait_until_all_applied().await?;
+            node_logs = self.cluster.stop_and_dump_logs()?;
+        }
+        Ok((CheckerInput { history, node_logs, ..CheckerInput::default() }, recovery))
     }
 }
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use tokio::io::AsyncReadExt;
+
+use crate::cluster::send_http;
 
 /// The environment variable that enables failpoints at startup, in the form `NAME=ACTION;NAME=ACTION`.
 pub const FAILPOINTS_ENV_VAR: &str = "LEASEHOLD_FAILPOINTS";
@@ -83,12 +84,7 @@ impl FailpointClient {
     }
 
     async fn send_request(&self, method: &str, path: &str, body: &str) -> Result<String> {
-        let mut stream = TcpStream::connect(&self.address).await?;
-        let (host, length) = (&self.address, body.len());
-        let head = format!(
-            "{method} {path} HTTP/1.1\r\nHost: {host}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n"
-        );
-        stream.write_all((head + body).as_bytes()).await?;
+        let stream = send_http(&self.address, &format!("{method} {path}"), "", body).await?;
         let mut response = Vec::new();
         stream.take(RESPONSE_BYTES_MAX).read_to_end(&mut response).await?;
         let response = String::from_utf8_lossy(&response).into_owned();

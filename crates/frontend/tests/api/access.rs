@@ -11,6 +11,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
+use crate::http::client::raw_request;
 use crate::server::{
     HttpResponse, Server, acquire_request, code_and_reason, eventually, expect_granted, open_session_request,
     release_request, renew_request, request_id, round_trip, session_acquire_request, session_id, with_timeout,
@@ -281,9 +282,7 @@ async fn stream_authorizes_each_operation_as_its_principal() {
 /// Acquires a lock through Dapr's HTTP API.
 async fn lock_over_http(server: &Server, resource: &str, header: &str) -> HttpResponse {
     let body = format!(r#"{{"resourceId":"{resource}","lockOwner":"me","expiryInSeconds":60}}"#);
-    let head = "POST /v1.0-alpha1/lock/store HTTP/1.1\r\nhost: test\r\nconnection: close\r\n";
-    let request = format!("{head}{header}content-length: {}\r\n\r\n{body}", body.len());
-    round_trip(server.http_addr, request.as_bytes()).await
+    round_trip(server.http_addr, &raw_request("POST /v1.0-alpha1/lock/store", header, body.as_bytes())).await
 }
 
 #[tokio::test]

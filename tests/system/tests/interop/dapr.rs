@@ -11,7 +11,9 @@ use anyhow::{Context, Result, ensure};
 use leasehold_proto::v1;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_system_tests::acquire_cluster_permit;
-use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, free_port, leasehold_binary};
+use leasehold_testkit::cluster::{
+    CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, free_port, leasehold_binary, send_http,
+};
 use leasehold_testkit::third_party::Program;
 use leasehold_testkit::third_party::tools::{self, Launcher};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -172,12 +174,8 @@ fn save_holds(holds: &[Hold]) -> Result<String> {
 
 /// Sends a lock request over HTTP without reading the response.
 async fn send_lock_request(http: &str, resource: &str) -> Result<TcpStream> {
-    let mut stream = TcpStream::connect(http).await?;
     let body = format!(r#"{{"resourceId":"{resource}","lockOwner":"o","expiryInSeconds":3600}}"#);
-    let length = body.len();
-    let head = format!("POST /v1.0-alpha1/lock/{STORE_NAME} HTTP/1.1\r\nhost: test\r\nconnection: close\r\n");
-    stream.write_all(format!("{head}content-length: {length}\r\n\r\n{body}").as_bytes()).await?;
-    Ok(stream)
+    send_http(http, &format!("POST /v1.0-alpha1/lock/{STORE_NAME}"), "", &body).await
 }
 
 async fn get_lock(address: &str, resource: &str) -> Option<v1::LockInfo> {

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_system_tests::{acquire_cluster_permit, code_blocks};
-use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, free_port};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, free_port, send_http};
 use leasehold_testkit::third_party::{Program, RespConnection, tools};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
 use crate::contention::WORKLOAD_TIMEOUT;
@@ -134,13 +134,9 @@ async fn lock_both_ways(cluster: &Cluster) -> Result<bool> {
     ensure!(sidecar.call(&["SET", "lock||orders||stock-7", "a", "NX", "EX", "600"]).await? == b"+OK\r\n");
     ensure!(!status_text(cluster)?.contains(WARNING));
     let body = r#"{"resourceId":"stock-7","lockOwner":"b","expiryInSeconds":600}"#;
-    let request = format!(
-        "POST /v1.0-alpha1/lock/lockstore HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
-         dapr-api-token: 4f1d0c2e9a\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    let (mut stream, mut response) = (TcpStream::connect(cluster.node(2).http_address()).await?, String::new());
-    stream.write_all(request.as_bytes()).await?;
+    let (address, mut response) = (cluster.node(2).http_address(), String::new());
+    let mut stream =
+        send_http(&address, "POST /v1.0-alpha1/lock/lockstore", "dapr-api-token: 4f1d0c2e9a\r\n", body).await?;
     stream.read_to_string(&mut response).await?;
     ensure!(response.contains("\"success\""), "{response}");
     cluster.wait_until_all_applied().await?;

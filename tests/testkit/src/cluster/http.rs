@@ -1,10 +1,18 @@
-//! Reads the metrics and the readiness of a running node.
+//! Sends HTTP requests to a running node.
 
 use anyhow::Result;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::{CLUSTER_TIMEOUT, Node};
+
+/// Sends a request, after whose response the node closes the stream. Each of `headers` ends with CRLF.
+pub async fn send_http(address: &str, line: &str, headers: &str, body: &str) -> Result<TcpStream> {
+    let mut stream = TcpStream::connect(address).await?;
+    let head = format!("{line} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{headers}");
+    stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await?;
+    Ok(stream)
+}
 
 impl Node {
     /// Returns the raw HTTP response for `path`.

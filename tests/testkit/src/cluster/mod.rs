@@ -11,8 +11,8 @@ mod proxy;
 mod status;
 
 pub use binary::{client_example_binary, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
-pub use node::{Node, last_lines};
-pub use node::{dump_raft_log, send_signal};
+pub use http::send_http;
+pub use node::{Node, dump_raft_log, last_lines, send_signal};
 pub use ports::{LOCAL_CLUSTER_PORTS, free_port, free_port_block};
 pub use proxy::Proxy;
 pub use status::{StatusClient, eventually};
@@ -406,14 +406,14 @@ impl Cluster {
         }
     }
 
-    /// Shuts down all nodes gracefully and reads the Raft log of every node except `excluded`.
-    pub fn stop_and_dump_logs(&mut self, excluded: Option<u64>) -> Result<Vec<NodeLog>> {
+    /// Shuts down all nodes gracefully and reads the Raft log of every node.
+    pub fn stop_and_dump_logs(&mut self) -> Result<Vec<NodeLog>> {
         for node in self.nodes.values_mut() {
             node.resume();
             node.terminate()?;
         }
         let mut logs = Vec::new();
-        for node in self.nodes.values().filter(|node| Some(node.id()) != excluded) {
+        for node in self.nodes.values() {
             logs.push(node.dump_log_deduplicated(&logs)?);
         }
         NodeLog::propagate_commits(&mut logs);

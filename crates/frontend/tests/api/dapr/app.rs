@@ -9,6 +9,7 @@ use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
+use crate::http::client::raw_request;
 use crate::server::{Server, poll_while_unready, round_trip, with_timeout};
 
 pub(super) const STORE_NAME: &str = "lockstore";
@@ -46,10 +47,7 @@ pub(super) fn grpc_and_http_apps(server: &Server) -> [DaprApp; 2] {
 
 pub(super) fn post_request(path: &str, headers: &[(&'static str, String)], body: &str) -> Vec<u8> {
     let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-    let length = body.len();
-    let head =
-        format!("POST {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ncontent-length: {length}\r\n{headers}\r\n");
-    format!("{head}{body}").into_bytes()
+    raw_request(&format!("POST {path}"), &headers, body.as_bytes())
 }
 
 /// Waits until the node reports healthy, as applications do before their first call.
@@ -158,9 +156,7 @@ impl DaprApp {
             }
             Self::Http { address, headers } => {
                 let headers: String = headers.iter().map(|(name, value)| format!("{name}: {value}\r\n")).collect();
-                let request =
-                    format!("GET /v1.0/metadata HTTP/1.1\r\nhost: test\r\nconnection: close\r\n{headers}\r\n");
-                let response = round_trip(*address, request.as_bytes()).await;
+                let response = round_trip(*address, &raw_request("GET /v1.0/metadata", &headers, b"")).await;
                 let value: serde_json::Value = serde_json::from_str(&response.body).unwrap_or_default();
                 let id = value["id"].as_str().filter(|_| response.status == 200);
                 id.map(str::to_owned).ok_or(CallError::Http(response.status, response.body))

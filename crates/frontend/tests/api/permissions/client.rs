@@ -11,6 +11,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
+use crate::http::client::raw_request;
 use crate::resp::{RespClient, Value};
 use crate::server::{Server, connect, with_timeout};
 
@@ -86,10 +87,10 @@ impl<'a> Client<'a> {
         let (method, body) = body.map_or(("GET", String::new()), |body| ("POST", body.to_string()));
         let token =
             if self.token.is_empty() { String::new() } else { format!("authorization: Bearer {}\r\n", self.token) };
-        let head =
-            format!("{method} {path} HTTP/1.1\r\nhost: test\r\nconnection: close\r\ndapr-app-id: app\r\n{token}");
+        let request =
+            raw_request(&format!("{method} {path}"), &format!("dapr-app-id: app\r\n{token}"), body.as_bytes());
         let mut stream = BufReader::new(connect(self.server.http_addr).await);
-        stream.write_all(format!("{head}content-length: {}\r\n\r\n{body}", body.len()).as_bytes()).await.unwrap();
+        stream.write_all(&request).await.unwrap();
         let mut response = String::new();
         with_timeout(stream.read_line(&mut response)).await.unwrap();
         // On a busy machine, a node may briefly report that it is not ready.
