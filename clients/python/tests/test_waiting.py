@@ -60,6 +60,16 @@ class WaitNoticeTest(LogTestCase):
         with self.locks.lock("orders"):
             self.assertRegex(messages[0], "^waiting for orders: retrying after a failure at .*no quorum")
 
+    def test_wait_for_own_lock_is_logged_although_its_first_request_fails(self):
+        held, nested = self.locks.lock("orders"), self.locks.lock("orders")
+        held.acquire()
+        outage = patch.object(MemoryTransport, "_admit", return_value=Response(503, {"reason": "NO_LEADER", "message": "no quorum"}))
+        outage.start()
+        messages = self.capture_log(lambda: (outage.stop(), held.release()))
+        nested.acquire()
+        nested.release()
+        self.assertRegex(messages[0], "no quorum.*; already held by this thread or task")
+
 
 class AtLeastTest(LogTestCase):
     def test_interrupt_releases_the_lock_immediately(self):

@@ -382,23 +382,23 @@ class Hold:
         if now < self._notice_at:
             return self._notice_at
         if self._machine.has_response or self._machine.failure:
-            own = None if self._machine.failure else self._find_own_holder(now)
+            own = self._find_own_holder(now)
             if claim_notice(self._cluster, is_self_wait=own is not None):
                 self._notice_at = math.inf
                 self._notice_task = self._engine.loop.create_task(self._explain_wait(own))
         return math.inf
 
     async def _explain_wait(self, own: Optional[Hold]) -> None:
-        if self._machine.failure:
-            cause = f"retrying after a failure at {self._machine.failure}"
-        elif own and own.acquirer == self.acquirer and own._fields["owner"] == self._fields["owner"]:
-            cause = f"already held by this thread or task ({REENTRANT_HINT})"
+        """A wait gets only one notice, so a temporary failure must not hide a holder in this process."""
+        causes = [f"retrying after a failure at {self._machine.failure}"] if self._machine.failure else []
+        if own and own.acquirer == self.acquirer and own._fields["owner"] == self._fields["owner"]:
+            causes.append(f"already held by this thread or task ({REENTRANT_HINT})")
         elif own:
-            cause = f"held by {own._fields['owner']}: this process already holds it ({OWN_PROCESS_HINT})"
-        else:
-            cause = await describe_holders(self._cluster, self._fields.get("namespace"), self._names) or "queued"
-            cause += " (use timeout=0 to fail instead)"
-        self.notice = f"waiting for {', '.join(self._names)}: {cause}"
+            causes.append(f"held by {own._fields['owner']}: this process already holds it ({OWN_PROCESS_HINT})")
+        elif not causes:
+            holders = await describe_holders(self._cluster, self._fields.get("namespace"), self._names)
+            causes.append(f"{holders or 'queued'} (use timeout=0 to fail instead)")
+        self.notice = f"waiting for {self}: {'; '.join(causes)}"
         self.notice_ready.set()
 
     def _find_own_holder(self, now: float) -> Optional[Hold]:
