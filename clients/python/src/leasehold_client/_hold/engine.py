@@ -132,7 +132,7 @@ class Engine:
         """Ends all waits, releases the locks whose work has stopped, and stops the engine. Called at exit."""
         holds = self._stop_all()
         in_use = self._release_unused(holds)
-        holds = [hold for hold in holds if hold not in in_use]
+        holds -= in_use
         deadline = time.monotonic() + RELEASE_S_MAX
         for hold in holds:
             hold.done.wait(deadline - time.monotonic())
@@ -156,7 +156,7 @@ class Engine:
             except OSError:
                 pass
 
-    def _stop_all(self) -> List[ActiveHold]:
+    def _stop_all(self) -> Set[ActiveHold]:
         """Ends all waits, and makes every later check fail. Returns all holds."""
         stopped = Latch()
 
@@ -168,9 +168,9 @@ class Engine:
 
         self.call(stop_all)
         stopped.wait(RELEASE_S_MAX)
-        return list(self.holds)
+        return self.holds.copy()
 
-    def _release_unused(self, holds: List[ActiveHold]) -> List[ActiveHold]:
+    def _release_unused(self, holds: Set[ActiveHold]) -> Set[ActiveHold]:
         """Releases each hold once no other thread may be using it. Returns those that are still in use after the grace period."""
         deadline = time.monotonic() + EXIT_GRACE_S
         while True:
@@ -180,7 +180,7 @@ class Engine:
                     hold.release()
                 else:
                     hold.lost.set()
-            holds = [hold for hold in holds if hold.is_in_use and not hold.done.is_set]
+            holds = {hold for hold in holds if hold.is_in_use and not hold.done.is_set}
             if not holds or time.monotonic() >= deadline:
                 return holds
             time.sleep(EXIT_POLL_S)
