@@ -3,13 +3,19 @@
 import atexit
 import functools
 import os
-import socket
+import re
+import shutil
 import subprocess
 import sys
+import tempfile
 import unittest
 from pathlib import Path
 
+from leasehold_client import Locks
+from support import wait_until
+
 DEFAULT_BINARY = Path(__file__).resolve().parents[3] / "target/debug/leasehold"
+STARTED = re.compile(r"node started .* http=(\S+) ")
 
 
 def skip_loudly(reason):
@@ -23,13 +29,18 @@ def address():
     binary = os.environ.get("LEASEHOLD_BIN")
     if not binary and not DEFAULT_BINARY.exists():
         skip_loudly("the Python client is not tested against a real node: run `cargo build`, or set LEASEHOLD_BIN")
-    for _ in range(10):  # The node needs four consecutive ports, and only the first is known to be free.
-        with socket.create_server(("127.0.0.1", 0)) as probe:
-            port = probe.getsockname()[1]
-        command = [binary or DEFAULT_BINARY, "dev", "--port", str(port)]
-        node = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
-        atexit.register(node.communicate)
-        atexit.register(node.terminate)
-        if "is ready" in node.stdout.readline():
-            return f"127.0.0.1:{port + 2}"
-    raise AssertionError("`leasehold dev` did not start: see its output above")
+    directory = Path(tempfile.mkdtemp(prefix="leasehold"))
+    atexit.register(shutil.rmtree, directory)
+    log = directory / "log"
+    listeners = [f"--{option}=127.0.0.1:0" for option in ("listen", "peer-listen", "http-listen")]
+    command = [binary or DEFAULT_BINARY, "serve", "--data-dir", directory / "data", *listeners]
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("LEASEHOLD_")}
+    with log.open("w") as output:
+        node = subprocess.Popen(command, stderr=output, env=environment)
+    atexit.register(node.wait)
+    atexit.register(node.terminate)
+    wait_until(lambda: STARTED.search(log.read_text()) or node.poll() is not None)
+    started = STARTED.search(log.read_text())
+    assert started, f"the node did not start: {log.read_text()}"
+    Locks(started[1]).get("ready")  # Waits for the election.
+    return started[1]

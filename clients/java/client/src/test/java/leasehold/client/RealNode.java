@@ -1,14 +1,14 @@
 package leasehold.client;
 
 import java.io.IOException;
-import java.net.InetAddress;
-import java.net.ServerSocket;
+import java.io.UncheckedIOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
+import java.util.regex.Pattern;
 import org.junit.jupiter.api.Assumptions;
 import org.junit.jupiter.api.extension.AfterAllCallback;
 import org.junit.jupiter.api.extension.BeforeAllCallback;
@@ -16,6 +16,8 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 
 /** Runs a node for a test class: the binary in {@code LEASEHOLD_BIN}, or else the checkout's debug build. */
 public final class RealNode implements BeforeAllCallback, AfterAllCallback {
+    private static final Pattern STARTED = Pattern.compile("node started .* client=(\\S+) .* http=(\\S+) ");
+
     private final String binary = System.getenv().getOrDefault("LEASEHOLD_BIN", "../../../target/debug/leasehold");
     private final List<String> options;
     private Path directory;
@@ -36,29 +38,26 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
             Assumptions.abort(message);
         }
         directory = Files.createTempDirectory("leasehold");
-        var loopback = InetAddress.getByName("127.0.0.1");
-        String peer;
-        try (var first = new ServerSocket(0, 1, loopback);
-                var second = new ServerSocket(0, 1, loopback);
-                var third = new ServerSocket(0, 1, loopback)) {
-            grpc = "127.0.0.1:" + first.getLocalPort();
-            peer = "127.0.0.1:" + second.getLocalPort();
-            http = "127.0.0.1:" + third.getLocalPort();
-        }
         var command = new ArrayList<>(List.of(
                 binary,
                 "serve",
                 "--data-dir=" + directory.resolve("data"),
-                "--listen=" + grpc,
-                "--peer-listen=" + peer,
-                "--http-listen=" + http));
+                "--listen=127.0.0.1:0",
+                "--peer-listen=127.0.0.1:0",
+                "--http-listen=127.0.0.1:0"));
         command.addAll(options);
         process = start(command);
+        Conditions.waitUntil(() -> STARTED.matcher(log()).find() || !process.isAlive());
+        var started = STARTED.matcher(log());
+        if (!started.find()) {
+            throw new AssertionError("the node did not start: " + log());
+        }
+        grpc = started.group(1);
+        http = started.group(2);
         try (var locks = builder().build()) {
             locks.acquire("ready").close();
         } catch (ClusterUnavailableException unavailable) {
-            throw new AssertionError(
-                    "the node did not start: " + Files.readString(directory.resolve("log")), unavailable);
+            throw new AssertionError("the node is not ready: " + log(), unavailable);
         }
     }
 
@@ -85,6 +84,14 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     public void forceRelease(String name, long token, String note) throws Exception {
         start(List.of(binary, "force-release", "--endpoints=" + grpc, "--reason=" + note, name, Long.toString(token)))
                 .waitFor();
+    }
+
+    private String log() {
+        try {
+            return Files.readString(directory.resolve("log"));
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
     }
 
     private Process start(List<String> command) throws IOException {
