@@ -117,7 +117,11 @@ func (h *Hold) Release() error {
 	defer h.unlock()
 	now := h.client.now()
 	h.release(now)
-	if h.loss != nil && !h.machine.isLapsing || h.waitUntilDoneLocked(context.Background(), now, now+selection.ReleaseWait) && (h.machine.isReleaseConfirmed || h.loss != nil) {
+	if isLeaseLost := h.loss != nil && !h.machine.isLapsing; isLeaseLost {
+		return h.loss
+	}
+	isDone := h.waitUntilDoneLocked(context.Background(), now, now+selection.ReleaseWait)
+	if isDone && (h.machine.isReleaseConfirmed || h.loss != nil) {
 		return h.loss
 	}
 	err := h.client.errors.Unconfirmed(h)
