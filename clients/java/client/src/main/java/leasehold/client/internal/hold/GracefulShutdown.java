@@ -1,6 +1,7 @@
 package leasehold.client.internal.hold;
 
 import java.util.Set;
+import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
 import java.util.stream.Collectors;
@@ -20,7 +21,7 @@ public final class GracefulShutdown implements Runnable {
             Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
 
     private final Engine engine;
-    /** Whether {@link #closeClient} has waited during this shutdown, so that its holders have had their grace period. */
+    /** Whether {@link #closeClient} has used the grace period. A lock that outlives the client still gets its own. */
     private volatile boolean hasCloseWaited;
 
     GracefulShutdown(Engine engine) {
@@ -62,42 +63,41 @@ public final class GracefulShutdown implements Runnable {
         engine.rejectRequests();
         // End the waits first, so that they are not granted the locks that this client releases.
         engine.holds().stream().filter(hold -> !hold.isInUse()).forEach(HoldHandle::abandon);
-        boolean isExiting = ShutdownHook.hasShutdownBegun();
-        if (isExiting && !engine.holds().isEmpty()) {
-            ShutdownHook.awaitExitingThread(POLL_INTERVAL_MS);
+        if (ShutdownHook.hasShutdownBegun()) {
+            if (!engine.holds().isEmpty()) {
+                ShutdownHook.awaitExitingThread(POLL_INTERVAL_MS);
+            }
+            hasCloseWaited |= stopHolders(GracefulShutdown::mayBeInUseAtExit, HoldHandle::releaseAtExit);
+            engine.releaseAllExcept(mayBeInUseAtExit(), HoldHandle::releaseAtExit);
+        } else {
+            stopHolders(() -> GracefulShutdown::isInUseElsewhere, HoldHandle::abandon);
+            // A plain handle has no task and may never be closed, so a JVM that keeps running must release it.
+            engine.releaseAllExcept(
+                    hold -> isInUseElsewhere(hold) && (hold.outlivesClient() || hold.hasWork()), HoldHandle::abandon);
         }
-        var wasRunning = isInUseElsewhere(isExiting);
+    }
+
+    /** Releases the unused locks, and stops and awaits the work under the others. Returns false if interrupted. */
+    private boolean stopHolders(Supplier<Predicate<HoldHandle>> isInUse, Consumer<HoldHandle> release) {
+        var wasInUse = isInUse.get();
         for (var hold : engine.holds()) {
-            if (!wasRunning.test(hold)) {
-                release(hold, isExiting);
+            if (!wasInUse.test(hold)) {
+                release.accept(hold);
             } else if (!hold.outlivesClient()) {
                 hold.stopWork();
             }
         }
         try {
-            awaitHolders(() -> isInUseElsewhere(isExiting).and(hold -> !hold.outlivesClient()));
-            hasCloseWaited = isExiting;
+            awaitHolders(() -> isInUse.get().and(hold -> !hold.outlivesClient()));
+            return true;
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
-        }
-        // A plain handle is not tied to a task and may never be closed, so a JVM that keeps running must release it.
-        engine.releaseAllExcept(
-                isInUseElsewhere(isExiting).and(hold -> isExiting || hold.outlivesClient() || hold.hasWork()),
-                hold -> release(hold, isExiting));
-    }
-
-    private static void release(HoldHandle hold, boolean isExiting) {
-        if (isExiting) {
-            hold.releaseAtExit();
-        } else {
-            hold.abandon();
+            return false;
         }
     }
 
-    private static Predicate<HoldHandle> isInUseElsewhere(boolean isExiting) {
-        return isExiting
-                ? mayBeInUseAtExit()
-                : hold -> hold.isInUse() && (hold.holderThread() == null || isRunning(hold.holderThread()));
+    private static boolean isInUseElsewhere(HoldHandle hold) {
+        return hold.isInUse() && (hold.holderThread() == null || isRunning(hold.holderThread()));
     }
 
     private void awaitHolders(Supplier<Predicate<HoldHandle>> isRunning) throws InterruptedException {
