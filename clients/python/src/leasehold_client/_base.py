@@ -178,8 +178,7 @@ class BaseLock:
         if reentry is None:
             return False
         if self._min_hold and self._min_hold > (reentry.min_hold or 0) and reentry.hold.state() != LOST:
-            names = ", ".join(map(lock_name, self._names))
-            raise ValueError(f"cannot re-enter {names} with a longer minimum hold: request it in the outermost acquire")
+            raise ValueError(f"cannot re-enter {self} with a longer minimum hold: request it in the outermost acquire")
         if self._max_hold * 1000 < reentry.hold.max_hold and reentry.hold.state() != LOST:
             raise ValueError(f"cannot re-enter {self} with a shorter maximum hold: request it in the outermost acquire")
         self._attach(reentry.hold, is_with_block, reentry)

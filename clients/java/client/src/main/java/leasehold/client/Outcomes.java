@@ -39,7 +39,7 @@ final class Outcomes {
                 status.reason().equals(HoldStatus.TIME_LIMIT)
                         ? "it was held past its time limit"
                         : "it was not renewed in time" + inParentheses(status.error());
-            case MAX_HOLD -> "its maximum hold has passed";
+            case MAX_HOLD -> HoldStatus.MAX_HOLD_MESSAGE;
             case FORCED -> "an operator force-released it" + inParentheses(note);
             case CANCELLED -> "its request was cancelled";
             case SESSION_CLOSED -> "its session was closed";

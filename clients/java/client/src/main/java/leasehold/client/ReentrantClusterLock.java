@@ -17,9 +17,9 @@ import java.util.concurrent.locks.Lock;
  * it holds, such as a shared lock as exclusive, would never end, and throws a {@link LockNotAcquiredException}. A
  * timed {@code tryLock} returns false at once.
  *
- * <p>The options of the outermost call apply, and a re-entry with a longer minimum hold or a shorter maximum
- * hold throws an {@link IllegalArgumentException}. Re-entering a lost lock throws a {@link LockLostException}, as does the last
- * {@code unlock}. A failed re-entry leaves the count unchanged.
+ * <p>The options of the outermost call apply, and a re-entry with a longer minimum hold or a shorter maximum hold
+ * throws an {@link IllegalArgumentException}. Re-entering a lost lock throws a {@link LockLostException}, as does the
+ * last {@code unlock}. A failed re-entry leaves the count unchanged.
  */
 public final class ReentrantClusterLock implements Lock {
     /** One thread's calls for the same names and modes. Confined to that thread. */

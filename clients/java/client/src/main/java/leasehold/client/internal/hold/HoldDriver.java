@@ -249,7 +249,7 @@ final class HoldDriver {
             isLossReported = true;
             handle.reportLoss();
             if (hold.reason().equals(HoldStatus.MAX_HOLD)) { // Work that hangs never sees the loss.
-                var message = "lost the lock " + String.join(", ", handle.names()) + ": its maximum hold has passed";
+                var message = "lost the lock " + String.join(", ", handle.names()) + ": " + HoldStatus.MAX_HOLD_MESSAGE;
                 BackgroundLog.log(System.Logger.Level.WARNING, message, null);
             }
         }

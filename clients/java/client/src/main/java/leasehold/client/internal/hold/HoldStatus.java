@@ -27,6 +27,7 @@ public record HoldStatus(
     public static final String TIME_LIMIT = "time_limit";
 
     public static final String MAX_HOLD = "max_hold";
+    public static final String MAX_HOLD_MESSAGE = "its maximum hold has passed";
 
     static final HoldStatus INITIAL =
             new HoldStatus(Hold.State.WAITING, -Clock.NEVER, List.of(), Fields.EMPTY, "", Fields.EMPTY, "", false);
