@@ -5,6 +5,7 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.StringWriter;
+import java.lang.reflect.Method;
 import java.net.URI;
 import java.net.URL;
 import java.net.URLClassLoader;
@@ -12,11 +13,13 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.FutureTask;
 import java.util.regex.Pattern;
 import javax.tools.JavaFileObject;
 import javax.tools.SimpleJavaFileObject;
 import javax.tools.ToolProvider;
 import leasehold.client.FakeLocks;
+import leasehold.client.LockEvent;
 import leasehold.client.Locks;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
@@ -59,6 +62,26 @@ class ReadmeTest {
                     method.invoke(null, fake.locks());
                 }
             }
+            assertCloseEndsLeaderAndCandidate(loader.loadClass("Scheduler").getDeclaredMethod("campaign", Locks.class));
+        }
+    }
+
+    private static void assertCloseEndsLeaderAndCandidate(Method campaign) throws Exception {
+        campaign.setAccessible(true);
+        var replicas = new ArrayList<FutureTask<Object>>();
+        try (var fake = new FakeLocks();
+                var locks = fake.locks();
+                var watch = locks.watch("scheduler")) {
+            var events = watch.iterator();
+            for (var expected : List.of(LockEvent.Type.GRANTED, LockEvent.Type.QUEUED)) {
+                var replica = new FutureTask<>(() -> campaign.invoke(null, locks));
+                replicas.add(replica);
+                new Thread(replica).start();
+                assertEquals(expected, events.next().type());
+            }
+        }
+        for (var replica : replicas) {
+            replica.get();
         }
     }
 
