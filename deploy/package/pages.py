@@ -14,9 +14,9 @@ LINK = re.compile(r"\]\(([^)#:]+)[)#]")
 
 
 def pages(folder: str) -> list[File]:
-    """README.md with all that it leads to, in the same places below `folder`."""
+    """README.md, all that it links to, and the files for monitoring and Kubernetes, at the same paths below `folder`."""
     found: set[Path] = set()
-    left = [ROOT / "README.md"]
+    left = [ROOT / "README.md", ROOT / "deploy/monitoring", ROOT / "deploy/kubernetes"]
     while left:
         path = left.pop()
         if path.is_dir():
