@@ -102,9 +102,9 @@ impl ClusterHealth {
                 broken_links(&[self.observer.number()])
             } else {
                 format!(
-                    "node {node} is down or unreachable (start it; if it is running, check whether it is frozen or its \
-                     peer port is blocked; if it is gone for good, run `leasehold cluster remove {node}`, then start a \
-                     new node with --join)"
+                    "node {node} is down or unreachable (start it; if it is running, check whether it is frozen, its \
+                     peer port is blocked, or it has the wrong secret or certificate; if it is gone for good, run \
+                     `leasehold cluster remove {node}`, then start a new node with --join)"
                 )
             });
         };

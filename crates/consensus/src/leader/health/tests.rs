@@ -213,3 +213,9 @@ fn rejected_removal_names_cause_and_remedy() {
         assert!(error.starts_with(parts[0]) && error.contains(parts[1]), "{error}");
     }
 }
+
+#[test]
+fn remedy_for_unreachable_node_names_its_credentials() {
+    let problem = cluster(3, &[Fault::Down(2)]).problem(RaftId(2)).unwrap();
+    assert!(problem.contains("wrong secret or certificate"), "{problem}");
+}
