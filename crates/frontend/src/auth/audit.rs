@@ -41,7 +41,8 @@ pub(crate) enum AuditAction {
     SetLimits(ChangeLimits),
     ChangeAccess(ChangeAccess),
     ChangeSetting(ChangeSetting),
-    SetRedisMove(RedisMove),
+    /// The new record, and the requested minimum of the next fencing token.
+    SetRedisMove(RedisMove, Option<NonZeroU64>),
 }
 
 /// An audited action in progress. If the guard is dropped before `finish`, the result is logged as unknown.
@@ -159,9 +160,9 @@ impl AuditGuard {
                     }
                 }
             }
-            AuditAction::SetRedisMove(RedisMove { namespace, user, owner, is_closed, .. }) => {
+            AuditAction::SetRedisMove(RedisMove { namespace, user, owner, is_closed, .. }, token_min) => {
                 let (act, user) = (if *is_closed { "redis_close" } else { "redis_open" }, truncate_if_failed(user));
-                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, user, side = ?owner, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, user, side = ?owner, token_min, result, why, left_out);
             }
             AuditAction::ChangeAccess(change) => {
                 let (act, name, rights) = access_change_fields(change);

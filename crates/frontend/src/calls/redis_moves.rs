@@ -1,5 +1,6 @@
 //! Lists and changes the records of moves from and to a Redis (M130).
 
+use std::num::NonZeroU64;
 use std::time::Duration;
 
 use leasehold_consensus::time_to_counter;
@@ -63,7 +64,8 @@ impl CallHandler {
             }
             record.owner = OwningSide::Finished;
         }
-        let audit = self.begin_audit(client, AuditAction::SetRedisMove(record.clone()));
+        let token_min = NonZeroU64::new(message.token_min);
+        let audit = self.begin_audit(client, AuditAction::SetRedisMove(record.clone(), token_min));
         let changed = async {
             // The role of an authenticated client is checked when the command is applied.
             if client.principal.is_none() {
@@ -71,9 +73,9 @@ impl CallHandler {
             }
             let change = SetRedisMove { record, previous_version: message.previous_version };
             self.submit_for_move(Operation::SetRedisMove(Box::new(change)), time, &client).await?;
-            if message.token_min > 0 {
+            if let Some(token_min) = token_min {
                 // The clock bounds the value, so that no client can use up the tokens or put them ahead of M86.
-                let minimum = message.token_min.min(time_to_counter(Duration::from_millis(self.node.unix_ms())));
+                let minimum = token_min.get().min(time_to_counter(Duration::from_millis(self.node.unix_ms())));
                 // The older command also discards the records of released leases (M60).
                 let raise = match self.node.state().level() {
                     LEVEL_RAISE_TOKENS.. => Operation::RaiseTokens { minimum },

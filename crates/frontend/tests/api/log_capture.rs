@@ -46,8 +46,11 @@ impl LogCapture {
 
     /// Returns the audit log lines for a lock.
     pub(crate) fn audit_lines(&self, lock: &str) -> Vec<String> {
+        self.audit_lines_with(&format!("lock=\"{lock}\""))
+    }
+
+    pub(crate) fn audit_lines_with(&self, field: &str) -> Vec<String> {
         let text = String::from_utf8_lossy(&self.0.lock()).into_owned();
-        let lock_field = format!("lock=\"{lock}\"");
-        text.lines().filter(|line| line.contains(" audit: ") && line.contains(&lock_field)).map(Into::into).collect()
+        text.lines().filter(|line| line.contains(" audit: ") && line.contains(field)).map(Into::into).collect()
     }
 }

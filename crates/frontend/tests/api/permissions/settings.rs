@@ -3,8 +3,11 @@
 use leasehold_proto::v1;
 use leasehold_proto::v1::setting::Kind;
 use leasehold_state_machine::Role;
+use tracing_subscriber::filter::LevelFilter;
 
 use super::client::Client;
+use super::probes::redis_move_request;
+use crate::log_capture::LogCapture;
 use crate::server::Server;
 
 #[tokio::test]
@@ -26,4 +29,14 @@ async fn reader_lists_only_settings_of_its_namespace() {
     let [v1::Setting { kind: Some(Kind::Tracked(listed)) }] = &own.settings[..] else { panic!("{own:?}") };
     assert_eq!(listed.namespace, "billing");
     assert_ne!(listed.since_unix_ms, pattern.since_unix_ms, "the node sets the time");
+}
+
+#[tokio::test]
+async fn move_is_audited_with_its_minimum_token() {
+    let log = LogCapture::install(LevelFilter::INFO);
+    let server = Server::start().await;
+    let admin = Client::with_new_token(&server, "mover", Role::Admin, "*").await;
+    let request = v1::SetRedisMoveRequest { token_min: 4_711, ..redis_move_request() };
+    admin.call_grpc::<_, ()>("ClusterService/SetRedisMove", request).await.unwrap();
+    assert_eq!(log.audit_lines_with("token_min=4711").len(), 1);
 }
