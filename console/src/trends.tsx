@@ -102,7 +102,6 @@ export function TrendCharts() {
   // The last step is still in progress, so its rate and latency are noisy.
   const points = data?.points.slice(0, -1) ?? [];
   const selected = points.find((point) => point.unix_ms === selectedUnixMs);
-  // The nodes keep an hour of samples, but only in memory.
   const covered = points[0] ? `since ${timeOf(points[0]).slice(0, 5)}` : "no samples";
   return (
     <section class="trends" aria-label="Cluster activity">
@@ -122,6 +121,7 @@ export function TrendCharts() {
       ) : (
         <p class="empty">No samples yet, because the nodes have just started.</p>
       )}
+      <p class="note dim">Samples are kept in memory, so calls that a node served before its last restart are not included.</p>
       <MissingNodes nodes={data?.missing_nodes} />
     </section>
   );

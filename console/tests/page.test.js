@@ -123,6 +123,7 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
   test("charts can be read with the keyboard", async () => {
     const page = await open("night", "#view=cluster");
     await page.until(".chart strong", "59");
+    await page.until(".trends", "before its last restart are not included");
     await page.evaluate(`document.querySelector("[role=slider]").focus()`);
     await page.press("ArrowLeft");
     await page.until(".chart strong", "58");

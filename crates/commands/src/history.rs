@@ -43,7 +43,7 @@ pub(super) async fn run(args: HistoryArgs) -> Result<Exit, Failure> {
 }
 
 fn print_table(history: &HistoryResponse) {
-    let header = ["OWNER", "MODE", "TOKEN", "WAITED", "ACQUIRED", "ENDED", "HELD", "OUTCOME", "PRINCIPAL"];
+    let header = ["OWNER", "MODE", "TOKEN", "WAITED", "ACQUIRED", "ENDED", "HELD", "OUTCOME", "OWNER'S PRINCIPAL"];
     output::print_compact_table(header.len() - 1, header, history.entries.iter().map(history_row));
     if history.truncated {
         print_notice(&format!("leasehold: showing only the newest {} entries (see --limit)", history.entries.len()));

@@ -130,6 +130,8 @@ fn get_and_ls_show_principal_after_revocation() {
         let last_column: Vec<_> = table.stdout.lines().filter_map(|line| line.split_whitespace().last()).collect();
         assert_eq!((last_column.first(), last_column.last()), (Some(&"PRINCIPAL"), Some(&"billing")), "{table:?}");
     }
+    let history = fixture.cluster.run(["history", "b"]);
+    assert!(history.stdout.contains("OWNER'S PRINCIPAL\n") && history.stdout.ends_with("billing\n"), "{history:?}");
     let listed = fixture.cluster.run(["ls", "-o", "json"]).json();
     assert_eq!([0, 1].map(|lock| listed[lock]["holders"][0]["principal"].as_str()), [None, Some("billing")]);
 }

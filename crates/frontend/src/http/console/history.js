@@ -41,7 +41,7 @@ function Entry({ entry, history, start, end }) {
   waited_ms && `waited ${formatPreciseDuration(waited_ms)}`,
   held_ms !== null && `held ${formatPreciseDuration(held_ms)}`,
   entry.reserved_ms && `reserved for ${formatPreciseDuration(entry.reserved_ms)}`,
-  entry.principal && `principal ${escapeInvisible(entry.principal)}`,
+  entry.principal && `owner's principal ${escapeInvisible(entry.principal)}`,
  ];
  const [tone, text] = outcome(entry);
  return (h("li", { title: token ? `Fencing token ${token}` : undefined },

@@ -70,5 +70,6 @@ export function TrendCharts() {
     ", all namespaces"),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   !data ? (h(Placeholder, { error: error })) : points.length ? (h("div", { class: "tiles" }, METRICS.map((metric) => (h(Chart, { key: metric.field, metric: metric, points: points, selected: selected, onSelect: (at) => select(at?.unix_ms) }))))) : (h("p", { class: "empty" }, "No samples yet, because the nodes have just started.")),
+  h("p", { class: "note dim" }, "Samples are kept in memory, so calls that a node served before its last restart are not included."),
   h(MissingNodes, { nodes: data?.missing_nodes })));
 }
