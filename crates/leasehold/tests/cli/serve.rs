@@ -357,6 +357,15 @@ fn console_password_flag_causes_warning() {
 }
 
 #[test]
+fn compressed_backup_is_rejected_with_advice_to_decompress_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let backup = dir.path().join("backup.gz");
+    std::fs::write(&backup, b"\x1f\x8b\x08\0").unwrap();
+    let (code, output) = exit_code_and_stderr(serve_command(&dir.path().join("node")).arg("--restore").arg(backup));
+    assert!(code == 64 && output.contains("decompress the file"), "{code}: {output}");
+}
+
+#[test]
 fn serve_check_reports_same_restore_problems_as_startup() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name);

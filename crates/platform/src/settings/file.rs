@@ -16,7 +16,7 @@ pub struct EncodingError {
 
 impl fmt::Display for EncodingError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {} is not valid UTF-8: save the file as UTF-8", self.line)
+        write!(f, "line {} is not valid UTF-8: decompress the file if it is compressed, or save it as UTF-8", self.line)
     }
 }
 
