@@ -56,10 +56,13 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
             return Err(Failure::internal("the parent process has exited"));
         }
     }
-    let settings = Settings::load(args).map_err(|error| Failure::usage(error.to_string()))?;
-    let certificate_error =
-        settings.frontend.security.as_ref().and_then(|security| security.tls.check_certificate().err());
-    let certificate_error = certificate_error.map(|reason| format!("tls-cert: {reason}"));
+    let mut settings = Settings::load(args).map_err(|error| Failure::usage(error.to_string()))?;
+    let tls = settings.frontend.security.as_ref().map(|security| &security.tls);
+    let certificate_error = tls.and_then(|tls| tls.check_certificate().err()).map(|why| format!("tls-cert: {why}"));
+    // Only a warning, because nodes ignore the expiry of a CA that they trust.
+    if certificate_error.is_none() && tls.is_some_and(|tls| tls.expires_in() == Some(Duration::ZERO)) {
+        settings.warnings.push("tls-ca: the CA certificate has expired, so some clients reject it: renew it".into());
+    }
     if is_check {
         if let Some(reason) = certificate_error {
             return Err(Failure::usage(reason));

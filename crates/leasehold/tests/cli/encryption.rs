@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::process::Stdio;
 
 use leasehold_platform::descriptors;
-use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+use rcgen::{CertificateParams, DnType, Issuer, KeyPair, date_time_ymd};
 use tempfile::NamedTempFile;
 
 use crate::support::{Cluster, eventually, eventually_with_message, http_get, leasehold, run};
@@ -222,4 +222,28 @@ fn serve_check_rejects_expired_certificate() {
         expired.code == 64 && expired.stderr.contains("node-1.pem or a CA in its chain has expired"),
         "{expired:?}"
     );
+}
+
+#[test]
+fn serve_check_warns_of_expired_root_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    let key = KeyPair::generate().unwrap();
+    let node = CertificateParams::new(vec!["node-1".to_owned()]).unwrap();
+    for (expiry_year, is_expired) in [(2100, false), (2000, true)] {
+        let mut root = CertificateParams::default();
+        root.distinguished_name.push(DnType::CommonName, "root");
+        root.not_after = date_time_ymd(expiry_year, 1, 1);
+        for (name, text) in [
+            ("ca.pem", root.self_signed(&key).unwrap().pem()),
+            ("node-1.pem", node.signed_by(&key, &Issuer::new(root, &key)).unwrap().pem()),
+            ("node-1.key", key.serialize_pem()),
+        ] {
+            std::fs::write(dir.path().join(name), text).unwrap();
+        }
+        let mut command = leasehold();
+        command.current_dir(dir.path()).args(["serve", "--check", "--data-dir", "/nowhere/yet"]);
+        let checked = run(command.args(["--tls-cert", "node-1.pem", "--tls-key", "node-1.key", "--tls-ca", "ca.pem"]));
+        let has_warning = checked.stderr.contains("the CA certificate has expired");
+        assert_eq!((checked.code, has_warning), (0, is_expired), "{checked:?}");
+    }
 }
