@@ -10,8 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub(crate) use parse::is_data_command;
-pub use parse::parse;
+pub use parse::{is_data_command, parse};
 pub use request_error::RequestError;
 pub use sentinel::SentinelCommand;
 pub(crate) use table::CommandSpec;

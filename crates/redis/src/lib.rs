@@ -28,7 +28,8 @@ mod text;
 mod transaction;
 
 pub use command::{
-    ClientCommand, Command, Hello, KeyCommand, RequestError, ScriptCommand, SentinelCommand, Subscription, parse,
+    ClientCommand, Command, Hello, KeyCommand, RequestError, ScriptCommand, SentinelCommand, Subscription,
+    is_data_command, parse,
 };
 pub use companion::{CompanionKey, check_script_keys};
 pub use effect::{CommandRejection, CountChange, Effect, Evaluation, NewLatch, OWN_CONNECTION_HINT};

@@ -77,7 +77,7 @@ impl Reply {
             Self::Nil | Self::NilArray => out.put_slice(b"_\r\n"),
             Self::Status(text) => write_line(b'+', text, out),
             Self::Error(text) => write_line(b'-', text, out),
-            Self::Token(_) => write_line(b'-', "LEASEHOLD internal error: the fencing token is missing", out),
+            Self::Token(_) => Self::unsupported("internal error: the fencing token is missing").encode(protocol, out),
             Self::Integer(number) => write_header(b':', number, out),
             Self::Bulk(bytes) => {
                 write_header(b'$', bytes.len(), out);

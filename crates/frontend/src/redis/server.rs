@@ -10,6 +10,7 @@ use leasehold_consensus::runtime;
 use leasehold_platform::descriptors::is_near_fd_limit;
 use leasehold_platform::net::Socket;
 use leasehold_platform::tls::Protocol;
+use leasehold_redis::ERROR_CODE;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -41,7 +42,7 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Sent when the connection limit is reached. The wording matches Redis.
 const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
 /// Sent to new connections while this node has lost contact with its cluster.
-const NO_LEADER_REPLY: &[u8] = b"-LEASEHOLD this node has no leader: connect to another node\r\n";
+const NO_LEADER_MESSAGE: &str = "this node has no leader: connect to another node";
 /// Idle time before the kernel sends TCP keepalive probes. The node never closes idle connections, because lock
 /// libraries keep them pooled for hours without pinging.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -204,7 +205,7 @@ pub(crate) async fn serve(
         let Some(disconnect) = connectivity.disconnect_token() else {
             server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, "rejected a connection: no leader is known");
-            let _sent = stream.try_write(NO_LEADER_REPLY);
+            let _sent = stream.try_write(format!("-{ERROR_CODE} {NO_LEADER_MESSAGE}\r\n").as_bytes());
             continue;
         };
         if let Transport::Tcp(tcp) = &stream {

@@ -99,7 +99,9 @@ pub(super) fn unknown_subcommand(command: &str, name: &[u8]) -> Reply {
     Reply::err(format_args!("unknown subcommand '{}'. Try {command} HELP.", to_printable(name)))
 }
 
-pub(crate) fn is_data_command(name: &[u8]) -> bool {
+/// Returns whether `name` is a Redis command for data other than locks.
+#[must_use]
+pub fn is_data_command(name: &[u8]) -> bool {
     DATA_COMMANDS.split(' ').any(|command| command.as_bytes().eq_ignore_ascii_case(name))
 }
 

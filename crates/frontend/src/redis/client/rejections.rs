@@ -3,7 +3,7 @@
 //! Reports are logged and shown to other clients, so they never contain a command's arguments.
 
 use bytes::Bytes;
-use leasehold_redis::{ERROR_CODE, OWN_CONNECTION_HINT, ProtocolError, Reply, RequestError};
+use leasehold_redis::{OWN_CONNECTION_HINT, ProtocolError, Reply, RequestError, is_data_command};
 use leasehold_state_machine::Rejection;
 
 use super::super::errors::{CommandError, Result, without_code};
@@ -42,9 +42,7 @@ impl RedisClient {
     /// Reports a request that could not be parsed, unless it may be a probe.
     pub(super) fn report_parse_error(&self, server: &RedisServer, argv: &[Bytes], error: &RequestError) {
         // Any other single word is a probe such as `READONLY`, or a password that was pasted into a terminal.
-        let is_data_command =
-            matches!(error, RequestError::UnknownCommand(Reply::Error(it)) if it.starts_with(ERROR_CODE));
-        let Some(name) = argv.first().filter(|_| argv.len() > 1 || is_data_command) else { return };
+        let Some(name) = argv.first().filter(|name| argv.len() > 1 || is_data_command(name)) else { return };
         if name.len() > COMMAND_BYTES_MAX || !name.iter().all(|byte| byte.is_ascii_alphabetic() || b"._".contains(byte))
         {
             return;
