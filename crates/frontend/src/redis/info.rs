@@ -71,7 +71,8 @@ fn move_section(server: &RedisServer, account: &Account) -> Option<(&'static str
         OwningSide::Redis => "redis",
         OwningSide::Cluster | OwningSide::Finished => "cluster",
     };
-    Some(("Move", vec![("owner", owner.into()), ("serving", u8::from(is_ready && record.is_serving()).to_string())]))
+    let is_serving = is_ready && record.is_serving() && state.grace_period_left_ms().is_none();
+    Some(("Move", vec![("owner", owner.into()), ("serving", u8::from(is_serving).to_string())]))
 }
 
 fn data_sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {
