@@ -56,15 +56,9 @@ impl WaitReporter<'_> {
         for lock in self.locks {
             // Ignore errors: the acquire request itself reports an unavailable cluster.
             let Ok(found) = self.client.get(&lock.name).await else { continue };
-            let position =
-                found.waiters.iter().filter(|waiter| waiter.owner == self.owner).map(|waiter| waiter.position).max();
-            let is_occupied = found.is_held() || !found.reservations.is_empty() || found.delay_left_ms > 0;
-            if !is_occupied && position.is_none_or(|position| position <= 1) {
-                continue;
+            if let Some(text) = describe_wait(found, self.owner) {
+                return Some(text);
             }
-            let position = position.map_or(String::new(), |position| format!("; position {position} in the queue"));
-            // Omit the waiter count, because it includes this request.
-            return Some(BusyLock::from(LockInfo { waiter_count: 0, ..found }).to_string() + &position);
         }
         None
     }
@@ -101,5 +95,48 @@ impl WaitReporter<'_> {
             return Err(Failure::new(Exit::NotAcquired, message));
         }
         Ok(())
+    }
+}
+
+/// Returns `None` unless `lock` keeps a request of `owner` waiting.
+fn describe_wait(lock: LockInfo, owner: &str) -> Option<String> {
+    let position = lock.waiters.iter().filter(|waiter| waiter.owner == owner).map(|waiter| waiter.position).max();
+    let is_occupied = lock.is_held() || !lock.reservations.is_empty() || lock.delay_left_ms > 0;
+    let is_blocked = match position {
+        Some(position) => is_occupied || position > 1,
+        // The request may be queued under its session's owner, or be granted already, with the response in flight.
+        None => is_occupied && lock.waiter_count > 0 && lock.holders.iter().all(|holder| holder.owner != owner),
+    };
+    let position = position.map_or(String::new(), |position| format!("; position {position} in the queue"));
+    // Omit the waiter count, because it includes this request.
+    is_blocked.then(|| BusyLock::from(LockInfo { waiter_count: 0, ..lock }).to_string() + &position)
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_proto::v1::{Holder, Waiter};
+
+    use super::*;
+
+    #[test]
+    fn granted_request_is_not_reported_as_waiting() {
+        for (holder, waiter, is_reported) in [
+            ("me", None, false),
+            ("me", Some("other"), false),
+            ("my session", None, false),
+            ("me", Some("me"), true),
+            ("other", Some("me"), true),
+            ("other", Some("my session"), true),
+        ] {
+            let first_waiter = waiter.map(|owner| Waiter { owner: owner.to_owned(), position: 1, ..Waiter::default() });
+            let lock = LockInfo {
+                holders: vec![Holder { owner: holder.to_owned(), ..Holder::default() }],
+                holder_count: 1,
+                waiters: Vec::from_iter(first_waiter),
+                waiter_count: waiter.is_some().into(),
+                ..LockInfo::default()
+            };
+            assert_eq!(describe_wait(lock, "me").is_some(), is_reported, "{holder}, {waiter:?}");
+        }
     }
 }
