@@ -95,13 +95,16 @@ impl LockJob {
 pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
     let LockArgs { names, request, at_least, max_hold, signals, conflict_exit_code, client, command } = args;
     let max_hold = max_hold.filter(|max_hold| !max_hold.is_zero());
+    if at_least.zip(max_hold).is_some_and(|(at_least, max_hold)| at_least > max_hold) {
+        return Err(Failure::usage("--at-least is longer than --max-hold: shorten it, or raise --max-hold"));
+    }
     let job = LockJob {
         description: names.join(", "),
         locks: request.lock_specs(&names),
         wait: request.wait.wait(),
         conflict_exit: conflict_exit_code.map_or(Exit::NotAcquired, Exit::Custom),
         is_quiet: request.wait.quiet,
-        at_least: at_least.unwrap_or_default().min(max_hold.unwrap_or(Duration::MAX)),
+        at_least: at_least.unwrap_or_default(),
         ttl: request.ttl(),
         session: request.session,
         actor: request.actor,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, path_with_binary};
+use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually, is_alive, path_with_binary};
 
 /// Prints "ready", then runs until it is signaled, at which point it prints "told" and exits with 7.
 const SIGNAL_TRAP_SCRIPT: &str = "trap 'echo told; exit 7' TERM INT HUP; echo ready; while :; do sleep 0.02; done";
@@ -130,6 +130,8 @@ fn max_hold_stops_command_and_exits_76() {
         assert!(run.stderr.contains("lost a: its maximum hold of 3s 500ms has passed"), "{run:?}");
     }
     assert_eq!(cluster.run(["lock", "a", "--max-hold", "1h", "--", "sh", "-c", "exit 3"]).code, 3);
+    let contradictory = cluster.run(["lock", "a", "--max-hold", "1s", "--at-least", "2s", "--", "true"]);
+    assert_fails(contradictory, 64, "--at-least is longer than --max-hold");
     let shared = cluster.run(["lock", "a", "--max-hold", "1h", "--session", &"1".repeat(32), "--", "true"]);
     assert!(shared.code != 0 && shared.stderr.contains("cannot be used with"), "{shared:?}");
 }
