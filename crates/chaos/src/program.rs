@@ -95,8 +95,7 @@ impl Program {
         }
         let (output, writer) = io::pipe()?;
         command.envs(self.variables.iter().cloned()).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
-        let mut reaper = command.spawn()?;
-        drop(command);
+        let mut reaper = ReaperArgs::spawn(command)?;
         let reaper_pid = reaper.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         let supervise = async {
             let mut report = tokio::select! {

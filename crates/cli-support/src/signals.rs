@@ -8,7 +8,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use leasehold_client::Client;
-use nix::sys::signal::{SigSet, SigmaskHow};
 use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{self, SignalKind};
 
@@ -94,19 +93,6 @@ impl Signals {
         })
         .await
     }
-}
-
-/// Runs `spawn` with all signals blocked. Its child inherits that, so no signal can end it before it calls
-/// [`unblock_signals`].
-pub fn with_signals_blocked<T>(spawn: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let previous = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-    let result = spawn();
-    previous.thread_set_mask()?;
-    result
-}
-
-pub fn unblock_signals() -> io::Result<()> {
-    Ok(SigSet::all().thread_unblock()?)
 }
 
 /// Runs `request` to completion, unless a termination signal arrives or the output pipe is closed first. In that case,

@@ -14,8 +14,9 @@ use std::time::Duration;
 use leasehold_cli_support::exit::{Exit, Failure, report_result};
 use leasehold_cli_support::os::{self, Process};
 use leasehold_cli_support::output::{print_notice, sanitize};
-use leasehold_cli_support::signals::{Signals, unblock_signals};
+use leasehold_cli_support::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal as NamedSignal};
 use rustix::process::{Pid, Signal, WaitStatus, getpid, getppid, kill_process, kill_process_group};
 use rustix::stdio::{dup2_stdin, dup2_stdout};
 use tokio::signal::unix::{SignalKind, signal};
@@ -73,13 +74,16 @@ pub struct ReaperArgs {
     /// Start the command with SIGPIPE ignored, because `leasehold lock` was started that way
     #[arg(long)]
     without_sigpipe: bool,
+    /// A signal that stays blocked, because `leasehold lock` was started that way
+    #[arg(long)]
+    blocked: Vec<NamedSignal>,
     /// The command
     #[arg(last = true, required = true)]
     command: Vec<OsString>,
 }
 
 impl ReaperArgs {
-    /// Builds the command that runs `leasehold reaper`.
+    /// Builds the command that runs `leasehold reaper`. Start it with [`Self::spawn`].
     pub fn command(
         reaper_pipes: &control::ReaperPipes,
         deadline: Moment,
@@ -100,10 +104,20 @@ impl ReaperArgs {
         if std::env::var_os(SIGPIPE_VARIABLE).is_some() {
             reaper.arg("--without-sigpipe");
         }
+        reaper.args(SigSet::thread_get_mask()?.iter().flat_map(|signal| ["--blocked", signal.as_str()]));
         // Use a new process group, so that signals to the group of `leasehold lock` reach the command only if they are
         // forwarded.
         reaper.arg("--").args(command).process_group(0);
         Ok(reaper)
+    }
+
+    /// Starts the reaper with signals blocked, because it takes a moment to leave this process group and to install its
+    /// signal handlers.
+    pub fn spawn(mut reaper: tokio::process::Command) -> std::io::Result<tokio::process::Child> {
+        let previous = SigSet::from_iter(NamedSignal::iterator()).thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+        let child = reaper.spawn();
+        previous.thread_set_mask()?;
+        child
     }
 }
 
@@ -124,7 +138,8 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     let _ignored_signals = (Signals::for_termination()?, Signals::for_forwarding()?);
     // SIGCHLD reports both state changes of children and, as the parent-death signal, the death of the parent.
     let mut child_signals = signal(SignalKind::child()).map_err(|error| failed("signals", error))?;
-    unblock_signals().map_err(|error| failed("signals", error))?;
+    let blocked_by_spawn: SigSet = NamedSignal::iterator().filter(|signal| !args.blocked.contains(signal)).collect();
+    blocked_by_spawn.thread_unblock().map_err(|error| failed("signals", error.into()))?;
     // If these calls have no effect, the instruction pipe still reveals the parent's death, but processes that leave
     // the command's group may outlive the command.
     os::set_parent_death_signal(Signal::CHILD);
@@ -348,8 +363,8 @@ fn report_leftover_processes(command_group: Pid) {
     }
     if !names.is_empty() {
         print_notice(&format!(
-            "leasehold: the command exited and left processes behind: {}. Stopping them before releasing the lock. \
-             To keep a process running, start it under its own lock or outside any lock",
+            "leasehold: the command exited and left processes behind: {}. Stopping them, because none may outlive \
+             the command. To keep a process running, start it separately",
             names.join(", ")
         ));
     }

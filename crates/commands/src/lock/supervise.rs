@@ -9,7 +9,7 @@ use leasehold_cli_support::connection::ConnectionSettings;
 use leasehold_cli_support::exit::Failure;
 use leasehold_cli_support::os;
 use leasehold_cli_support::output::{format_duration, print_notice, sanitize};
-use leasehold_cli_support::signals::{Signals, exit_code, with_signals_blocked};
+use leasehold_cli_support::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report};
@@ -184,8 +184,7 @@ impl<'a> Supervisor<'a> {
                 None => reaper.env_remove(name),
             };
         }
-        // A new reaper takes a moment to leave this job's process group and to install its signal handlers.
-        let reaper = with_signals_blocked(|| reaper.spawn())?;
+        let reaper = ReaperArgs::spawn(reaper)?;
         detach_stdio();
         Ok(reaper)
     }

@@ -84,6 +84,7 @@ fn leftover_processes_are_reported_when_terminated() {
     let run = cluster.run(["lock", "a", "--", "sh", "-c", "setsid sleep 1000 >/dev/null 2>&1 & echo started"]);
     assert_eq!((run.code, run.stdout.as_str()), (0, "started\n"), "{run:?}");
     assert!(run.stderr.contains("left processes behind") && run.stderr.contains("sleep ("), "{run:?}");
+    assert!(!run.stderr.contains("lock"), "`chaos` prints the same notice, and holds no lock: {run:?}");
     // The last process of a pipeline has time to finish its output.
     let run = cluster.run(["lock", "a", "--", "sh", "-c", "{ sleep 0.05; echo late; } & exit 0"]);
     assert_eq!((run.stdout.as_str(), run.stderr.as_str()), ("late\n", ""), "{run:?}");

@@ -7,7 +7,7 @@ use crate::support::{Cluster, RunOutput, report_skipped, run};
 
 /// Pairs of a description and a script. `$UNDER` expands to `leasehold lock ... --`, or to nothing for the reference
 /// run.
-const SHELL_CASES: [(&str, &str); 21] = [
+const SHELL_CASES: [(&str, &str); 22] = [
     ("its exit code", "$UNDER sh -c 'exit 3'"),
     ("no such program", "$UNDER /no/such/program 2>/dev/null; echo $?"),
     ("a file that is no program", "$UNDER /dev/null 2>/dev/null; echo $?"),
@@ -17,6 +17,7 @@ const SHELL_CASES: [(&str, &str); 21] = [
         "what it ignores",
         "trap '' PIPE HUP USR1 TSTP; $UNDER sed -n 's/SigIgn:.*\\(.......\\)$/\\1/p; /SigBlk/p' /proc/self/status",
     ),
+    ("what it blocks", "env --block-signal=USR1,TERM,RTMIN $UNDER grep SigBlk /proc/self/status"),
     ("that it ignores nothing", "$UNDER sed -n 's/SigIgn:.*\\(.......\\)$/\\1/p' /proc/self/status"),
     ("its input and output", "echo one | $UNDER sh -c 'read x; echo $x; echo two >&2; cat'"),
     ("open files", "exec 7>out 8</dev/zero; $UNDER sh -c 'echo seven >&7; readlink /proc/$$/fd/8'; cat out"),
