@@ -177,6 +177,7 @@ impl<'a> Run<'a> {
         let [ttl, min_hold, lock_delay, needed] =
             [round_up(group.ttl), group.min_hold, group.lock_delay, takeover_time * TAKEOVERS_PER_RUN]
                 .map(format_duration);
+        let limit = format!("to at most 1/{TAKEOVERS_PER_RUN} of --duration");
         let can_expire = self.faults.0.iter().any(|kind| kind.needs_expiry());
         Some(if !group.has_writers {
             "it was only held in shared mode: add a writer".to_owned()
@@ -195,10 +196,10 @@ impl<'a> Run<'a> {
         } else if is_too_short && !group.min_hold.is_zero() {
             format!(
                 "its minimum hold of {min_hold} rules out a force-release, and its TTL is {ttl}: shorten both for \
-                 this test, or run for at least {needed}"
+                 this test, {limit}"
             )
         } else if is_too_short && can_force {
-            format!("its lock delay is {lock_delay}: shorten it for this test, or run for at least {needed}")
+            format!("its lock delay is {lock_delay}: shorten it for this test, {limit}")
         } else if is_too_short {
             format!("its TTL is {ttl}: add force-release to --faults, or run for at least {needed}")
         } else if group.uncontended > 0 {
@@ -365,7 +366,7 @@ mod tests {
             ("all", |_| (), "it was granted 59 times"),
             ("all", |group| group.uncontended = 1, "no other process took it"),
             ("all", |group| group.lock_delay = at(20), "its lock delay is 20s"),
-            ("all", |group| group.min_hold = at(300), "run for at least 50m"),
+            ("all", |group| group.min_hold = at(300), "shorten both for this test, to at most 1/10 of --duration"),
             ("force-release", |group| group.min_hold = at(1), "add freeze-holder"),
             ("freeze-holder", |_| (), "its TTL is 30s: add force-release to --faults, or run for at least 5m"),
             ("cluster,kill-holder", |_| (), "tested"),
