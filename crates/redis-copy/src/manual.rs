@@ -22,7 +22,7 @@ pub(super) async fn copy(to: Side, args: &CopyArgs) -> Result<(), Failure> {
     if args.dry_run {
         let mut rehearsal = copier.rehearse(clock.now().since(start), &is_outdated).await?;
         check_ownership(&copier, &mut rehearsal.plan, &rehearsal.target);
-        return report::print(args, to, &rehearsal.plan, Progress::Predicted, rehearsal.duration);
+        return report::print(args, to, &rehearsal.plan, &[], Progress::Predicted, rehearsal.duration);
     }
     // Checked before the locks are read, but reported after their owner is recorded.
     let is_cut = check_cut(&mut copier).await;
@@ -39,7 +39,7 @@ pub(super) async fn copy(to: Side, args: &CopyArgs) -> Result<(), Failure> {
             ..with_advice(failure, "the copy is incomplete: run it again before you switch")
         })?;
     }
-    report::print(args, to, &plan, Progress::Copied, clock.now().since(start))?;
+    report::print(args, to, &plan, &[], Progress::Copied, clock.now().since(start))?;
     if plan.puts.is_empty() {
         print_notice("no held lock matches: if one should, check the patterns and the database");
     }

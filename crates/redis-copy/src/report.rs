@@ -11,7 +11,7 @@ use super::plan::{Plan, Problem};
 use super::{Side, rejected};
 
 #[derive(Debug, Serialize)]
-struct Report<'a> {
+struct Report {
     dry_run: bool,
     locks: usize,
     /// Locks that are removed from the target.
@@ -21,7 +21,7 @@ struct Report<'a> {
     counters: usize,
     /// Predicted in a dry run.
     duration_ms: u64,
-    problems: &'a [Problem],
+    problems: Vec<Problem>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,14 +32,18 @@ pub(super) enum Progress {
     Unnecessary,
 }
 
-/// Prints a plan, and fails if it has problems.
+/// Prints a plan, and fails if it has problems. The `skipped` Redis servers do not fail it. They have had a warning on
+/// stderr, so only JSON lists them.
 pub(super) fn print(
     args: &CopyArgs,
     to: Side,
     plan: &Plan,
+    skipped: &[String],
     progress: Progress,
     duration: Duration,
 ) -> Result<(), Failure> {
+    let reason = "is unreachable and was skipped, so it may grant locks if it returns: remove it from the proxy";
+    let skipped = skipped.iter().map(|address| Problem::new(address.as_bytes(), reason));
     let report = Report {
         dry_run: args.dry_run,
         locks: plan.puts.len(),
@@ -47,7 +51,7 @@ pub(super) fn print(
         leftovers: plan.leftovers.len(),
         counters: plan.counters,
         duration_ms: to_millis(duration),
-        problems: &plan.problems,
+        problems: plan.problems.iter().cloned().chain(skipped).collect(),
     };
     print_result(args.output.output, &report, || match progress {
         _ if !plan.problems.is_empty() => {
@@ -70,7 +74,7 @@ pub(super) fn print(
     }
 }
 
-fn print_summary(report: &Report<'_>, verb: &str, target: &str) {
+fn print_summary(report: &Report, verb: &str, target: &str) {
     let &Report { locks, removed, leftovers, counters, duration_ms, .. } = report;
     let noun = if locks == 1 { "lock" } else { "locks" };
     output::print_output(&format!("{verb} {locks} {noun} to {target}{}", format_duration_ms(duration_ms)));

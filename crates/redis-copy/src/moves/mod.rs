@@ -62,7 +62,7 @@ pub(super) async fn prepare(args: &MoveArgs) -> Result<(), Failure> {
             mover.close_redis().await?;
         }
     }
-    report::print(&args.copy, to, &plan, Progress::Predicted, duration)?;
+    mover.print_report(&plan, Progress::Predicted, duration)?;
     if mover.was_closed(from) {
         output::print_notice("leasehold: a move is incomplete, and both sides are closed: run `leasehold redis move`");
     } else if !args.copy.dry_run {
@@ -82,14 +82,14 @@ pub(super) async fn move_locks(args: &MoveArgs) -> Result<(), Failure> {
     let owner = mover.check_prepared()?;
     mover.check_not_closed_by_other().await?;
     if args.copy.dry_run && owner == to {
-        return report::print(&args.copy, to, &Plan::default(), Progress::Unnecessary, Duration::ZERO);
+        return mover.print_report(&Plan::default(), Progress::Unnecessary, Duration::ZERO);
     }
     if !args.copy.dry_run {
         mover.claim(owner, mover.found.is_closed).await?;
     }
     if owner == to {
         mover.open(to).await?;
-        report::print(&args.copy, to, &Plan::default(), Progress::Unnecessary, Duration::ZERO)?;
+        mover.print_report(&Plan::default(), Progress::Unnecessary, Duration::ZERO)?;
         mover.print_state(to);
         return Ok(());
     }
@@ -103,7 +103,7 @@ pub(super) async fn move_locks(args: &MoveArgs) -> Result<(), Failure> {
     if !is_paused || args.copy.dry_run || mover.is_closed_by_hand(from).await? {
         let rehearsal = Box::pin(mover.rehearse_move()).await?;
         if args.copy.dry_run || !rehearsal.plan.problems.is_empty() {
-            return report::print(&args.copy, to, &rehearsal.plan, Progress::Predicted, rehearsal.duration);
+            return mover.print_report(&rehearsal.plan, Progress::Predicted, rehearsal.duration);
         }
         target = Some(rehearsal.target);
     }
@@ -301,7 +301,7 @@ impl<'a> Mover<'a> {
                 self.open(to).await?;
             }
         }
-        report::print(args, to, &plan, Progress::Copied, self.copier.clock.now().since(start))
+        self.print_report(&plan, Progress::Copied, self.copier.clock.now().since(start))
     }
 
     /// Writes nothing if the returned plan has problems.
@@ -331,6 +331,11 @@ impl<'a> Mover<'a> {
             self.copier.ensure_unused(from, &source).await?;
         }
         Ok(plan)
+    }
+
+    fn print_report(&self, plan: &Plan, progress: Progress, duration: Duration) -> Result<(), Failure> {
+        let skipped = self.group.as_ref().map_or(&[][..], |group| &group.skipped);
+        report::print(self.copier.args, self.copier.to, plan, skipped, progress, duration)
     }
 
     fn describe_state(&self, owner: Side) -> String {
