@@ -89,7 +89,7 @@ impl HeldLease {
             self.loss_token.cancel();
             if is_max_hold {
                 // Work that hangs never sees the loss.
-                tracing::warn!(lease = %self.id, "lost a lock: its maximum hold has passed");
+                tracing::warn!(lease = %self.id, "lost a lock: {}", Loss::max_hold());
             }
             return false;
         }
