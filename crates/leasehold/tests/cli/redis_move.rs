@@ -61,12 +61,16 @@ impl Move {
 
     /// Replaces the cluster with one from the last backup.
     fn restore(&mut self) {
+        self.restore_with(|flags| Cluster::start_with_flags(&[flags, &["--holders-stopped"]].concat()));
+    }
+
+    fn restore_with(&mut self, start: impl FnOnce(&[&str]) -> Cluster) {
         let [backup, config] =
             ["backup", "node.toml"].map(|name| self.dir.path().join(name).to_str().unwrap().to_owned());
         self.pair.cluster.stop_first_node();
         let node_address = free_address();
-        let flags = ["--restore", &backup, "--holders-stopped", "--config", &config, "--redis-listen", &node_address];
-        (self.pair.cluster, self.pair.node_address) = (Cluster::start_with_flags(&flags), node_address.clone());
+        let flags = ["--restore", &backup, "--config", &config, "--redis-listen", &node_address];
+        (self.pair.cluster, self.pair.node_address) = (start(&flags), node_address.clone());
         self.pair.write_file("counters", "fence:a\n");
     }
 
@@ -246,7 +250,12 @@ fn closing_survives_a_restart_and_a_failover() {
     it.run("prepare --to cluster").expect_success();
     drop(process);
     assert_fails(it.run("move --to cluster"), 69, "after a failover, this server could grant locks");
-    assert!(it.run("move --to cluster --force").expect_success().stderr.contains("Remove it from the proxy now"));
+    // The second move has nothing to copy.
+    for _ in 0..2 {
+        let forced = it.run("move --to cluster --force -o json");
+        assert!(forced.code == 0 && forced.stderr.contains("Remove it from the proxy now"), "{forced:?}");
+        assert_eq!(forced.json()["problems"][0]["key"], replica, "{forced:?}");
+    }
     let process = start_replica();
     it.run("move --to cluster").expect_success();
     drop(process);
@@ -342,6 +351,9 @@ fn finished_move_stays_open_after_a_restore_and_can_be_reversed() {
         it.pair.run(arguments).expect_success();
     }
     it.back_up();
+    it.restore_with(|flags| Cluster::start_subset(1, 1, flags));
+    eventually("the record is restored", || it.node("INFO move").contains("owner:cluster"));
+    assert!(it.node("INFO move").contains("serving:0"), "the grace period is in progress");
     it.restore();
     eventually("the cluster grants", || it.node("SET lock:b you NX EX 600") == "OK");
     assert!(it.node("INFO move").contains("serving:1"));
