@@ -56,6 +56,18 @@ async fn retried_unlock_counts_once_even_after_its_latch_is_deleted() {
     assert_eq!(client.call("HGET k me").await, bulk("1"), "the retry spared the new grant");
 }
 
+/// Redisson's owners differ only in the thread id at their end.
+#[tokio::test]
+async fn only_the_exact_owner_reenters_or_unlocks() {
+    let (_server, mut client) = start_and_connect().await;
+    assert_eq!(lock(&mut client, "k", "client:12").await, 1);
+    for owner in ["client:13", "client:1", "client:123", "CLIENT:12"] {
+        assert_eq!(lock(&mut client, "k", owner).await, 0, "{owner}");
+        assert_eq!(client.eval(UNLOCK, &["k", &latch("k", 1)], &[owner]).await, Value::Nil, "{owner}");
+    }
+    assert_eq!(client.call("HGET k client:12").await, bulk("1"));
+}
+
 #[tokio::test]
 async fn lock_named_like_a_latch_keeps_its_owner_check() {
     let (server, mut client) = start_and_connect().await;
