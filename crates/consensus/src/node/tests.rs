@@ -1,13 +1,15 @@
 //! Tests that need access to the internals of a running node.
 
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tempfile::TempDir;
 
 use super::*;
 use crate::options::Tuning;
 use crate::storage::Storage;
 use crate::testing::{self, TEST_TIMEOUT};
-use crate::types::histogram;
+use crate::types::term::Term;
 use crate::types::timing::ROUND_TRIP_MAX;
+use crate::types::{LogId, Vote, histogram};
 
 /// Resets the node's published applied index to 0 and returns the old value. In an idle cluster, nothing else
 /// updates it.
@@ -55,6 +57,38 @@ async fn read_on_lagging_node_waits_until_its_deadline() {
     assert!(result.is_err(), "should still wait: {result:?}");
     node.instance.published.set_applied_index(applied);
     read.await.unwrap();
+    node.shutdown().await;
+}
+
+/// At distant sites, a leader appends entries while a challenge is in flight, and would otherwise outdate every one.
+#[tokio::test]
+async fn challenge_is_granted_although_the_log_has_grown_since() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = testing::start_node(dir.path()).await;
+    wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
+    // Make the node follow a leader that then falls silent, without campaigning itself.
+    let instance = node.instance();
+    instance.failover.is_plain_raft.store(true, Ordering::Relaxed);
+    instance.raft.runtime_config().elect(false);
+    let vote = Vote::new_committed(Term(100), RaftId(2));
+    let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    instance.raft.append_entries(heartbeat).await.unwrap().unwrap();
+    let pre_vote = async |term, last_log_id| {
+        let request = VoteRequest::new(Vote::new(Term(term), RaftId(3)), last_log_id);
+        instance.failover.handle_pre_vote(request).await.unwrap()
+    };
+    let last = pre_vote(101, None).await.last_log_id;
+    let lease_expiry = async {
+        while !pre_vote(101, last).await.vote_granted {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    };
+    tokio::time::timeout(TEST_TIMEOUT, lease_expiry).await.expect("the leader lease expires");
+
+    let outdated = last.map(|last| LogId { index: last.index - 1, ..last });
+    assert!(!pre_vote(101, outdated).await.vote_granted);
+    let response = pre_vote(u64::MAX, outdated).await;
+    assert_eq!((response.vote_granted, response.last_log_id), (true, last), "the challenger compares the logs");
     node.shutdown().await;
 }
 
