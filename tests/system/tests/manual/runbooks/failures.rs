@@ -258,9 +258,7 @@ pub(crate) async fn restore_cluster(deployment: &mut Deployment, runbook: &mut R
     };
     eventually(CLUSTER_TIMEOUT, "the status reports the grace period", reports_grace_period).await?;
     // This test's lock holders have stopped, so it is safe to end the grace period.
-    for prefix in ["echo Environment=LEASEHOLD_GRACE_PERIOD", "systemctl daemon-reload", "systemctl restart"] {
-        deployment.run(1, &runbook.expect_command(prefix)?).await?;
-    }
+    deployment.run(1, &runbook.expect_command("leasehold cluster shorten-grace-period")?).await?;
     deployment.wait_until_ready(1).await?;
     deployment.run_remaining_commands(1, runbook).await?;
     deployment.wait_until_healthy().await?;
