@@ -138,7 +138,7 @@ SCENARIOS = [
     Scenario("gateway-without-nodes", gateway_without_nodes),
     Scenario("no-quorum", no_quorum, MIXED),
     Scenario("retry-after", retry_after),
-    Scenario("unavailable-messages", unavailable_messages),
+    Scenario("unavailable-messages", unavailable_messages, heavy_in=["java"]),
     Scenario("unknown-host", unknown_host, ALL),
     Scenario("all-nodes-fail", all_nodes_fail),
     Scenario("overloaded-node", overloaded_node),
