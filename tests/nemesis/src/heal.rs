@@ -67,7 +67,8 @@ pub async fn measure_heal_time(cluster: &mut Cluster, lock_count: usize, clients
     let healed = || async {
         // Trust only the leader: a node that has just started may report a stale membership.
         let leader = cluster.status(leader).await?.leader?;
-        cluster.status(leader).await?.failures_tolerated.filter(|failures| *failures > 0)
+        let status = cluster.status(leader).await.filter(|status| status.leader == Some(leader))?;
+        status.failures_tolerated.filter(|failures| *failures > 0)
     };
     eventually(HEAL_TIMEOUT, "the cluster tolerates a failure again", healed)
         .await
