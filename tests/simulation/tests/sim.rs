@@ -309,6 +309,17 @@ fn five_nodes_that_wait_for_a_snapshot_resume_as_soon_as_plain_raft() {
     assert_eq!(cases["compared with plain Raft/plain Raft is as slow"], 1, "{cases}");
 }
 
+/// Takes longer than 5 s: runs a short simulation. One follower has its snapshot seconds before the other, whose
+/// transfer would start over under each new leader.
+#[test]
+fn followers_behind_a_wrong_mtu_do_not_help_to_replace_a_healthy_leader() {
+    let faults = "--persistent mtu-black-hole:follower,mtu-black-hole:follower --backlog snapshot";
+    let args = format!("--seed 8 --steps 1 --voters 5 --round-trip 0 {faults} --rounds 0 --ask none --once");
+    let cases = passing_cases(&args).unwrap();
+    assert_eq!(cases["lagging followers/snapshot"], 2, "{cases}");
+    assert_eq!(cases["persistent fault cases/leader-changes"], 0, "{cases}");
+}
+
 /// Runs only rounds of these faults, on three nodes at one site.
 fn majority_cases(seed: u64, rounds: u64, without: &str) -> Result<Value> {
     let only_rounds =

@@ -245,6 +245,9 @@ impl FailoverDriver {
     /// The leader may append several entries per round trip, so a voter's log is often longer than the one in the
     /// request. The logs are therefore compared when the response arrives. If that is not enough to win the election,
     /// the new term at least stops the leader, and with it the race.
+    ///
+    /// Only voters that this node reaches count. A pre-vote is small enough to pass a wrong MTU, so the others would
+    /// elect one leader after another that can commit no more than the last.
     async fn challenge(&self, vote: Vote, delay: Duration) {
         tokio::time::sleep(delay).await;
         let (raft, network) = (&self.leadership.raft, &self.leadership.network);
@@ -262,7 +265,7 @@ impl FailoverDriver {
         let (voter_sets, mut supporters) = (membership::voter_sets(raft), BTreeSet::from([*raft.node_id()]));
         while !is_quorum(&voter_sets, &supporters) {
             let Some(supporter) = responses.next().await else { return };
-            supporters.extend(supporter);
+            supporters.extend(supporter.filter(|id| self.stalls.progress().reachable_peers.contains(id)));
         }
         if self.stalls.void_time(vote).is_some() && self.trigger_election(vote, false).await {
             let leader = vote.leader_id.node_id.number();
