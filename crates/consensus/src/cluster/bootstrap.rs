@@ -222,7 +222,11 @@ impl Bootstrap {
     /// Bootstraps the cluster if this node is responsible for doing so and all peers are new.
     async fn try_bootstrap(&self, responses: PeerResponses, unreachable: &[String]) -> BootstrapStep {
         if !self.options.bootstrap {
-            return BootstrapStep::Waiting("started without --bootstrap; waiting to be added to a cluster".into());
+            let reason = "started without --bootstrap; waiting to be added to a cluster";
+            return BootstrapStep::Waiting(match unreachable {
+                [] => reason.into(),
+                peers => format!("{reason}; unreachable: {}", peers.join("; ")),
+            });
         }
         if !unreachable.is_empty() {
             let reason = "waiting for all peers to confirm that they are new";

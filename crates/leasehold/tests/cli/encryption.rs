@@ -11,7 +11,7 @@ use tempfile::NamedTempFile;
 use crate::support::{Cluster, eventually, eventually_with_message, http_get, leasehold, run};
 
 /// Returns a temporary file that contains a new secret, and its path.
-fn generate_secret_file() -> (NamedTempFile, String) {
+pub(crate) fn generate_secret_file() -> (NamedTempFile, String) {
     let generated = run(leasehold().arg("secret"));
     assert_eq!(generated.code, 0, "{generated:?}");
     let mut file = NamedTempFile::new().unwrap();

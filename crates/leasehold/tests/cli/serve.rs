@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{eventually, report_skipped, wait_until_ready};
+use crate::encryption::generate_secret_file;
+use crate::support::{Cluster, eventually, eventually_with_message, http_get, report_skipped, wait_until_ready};
 
 fn leasehold() -> Command {
     let mut command = crate::support::leasehold();
@@ -152,6 +153,21 @@ fn invalid_setting_error_names_setting() {
     assert!(output.contains("lisen") && output.contains("leasehold.toml"), "{output}");
     let (code, output) = exit_code_and_stderr(serve_command(dir.path()).args(["--config", "/nonexistent.toml"]));
     assert_eq!((code, output.contains("/nonexistent.toml")), (64, true), "{output}");
+}
+
+#[test]
+fn node_that_joins_without_the_secret_reports_why_its_peer_is_unreachable() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_file, secret) = generate_secret_file();
+    let cluster = Cluster::start_secured(1, &secret);
+    let peer = cluster.listen_addresses()[1];
+    let mut command = leasehold();
+    command.args(["serve", "--node-id", "2", "--peers", &format!("1={peer},2=127.0.0.1:1"), "--log-format", "json"]);
+    command.args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"]);
+    command.arg("--data-dir").arg(dir.path());
+    let (_node, fields) = NodeProcess::start(command);
+    let readiness = || http_get(fields["http"].as_str().unwrap(), "/readyz");
+    eventually_with_message(readiness, || readiness().contains(&format!("unreachable: node 1 at {peer}: ")));
 }
 
 #[test]
