@@ -79,7 +79,7 @@ async fn applied_log_time_is_entry_stamp_not_local_clock() {
     // The leader's clock keeps running while the entry is replicated, but the followers see only the entry's timestamp.
     fixture.advance_ms(700);
     fixture.apply_empty_batch(at);
-    assert_eq!(fixture.applier.published.log_time(), at);
+    assert_eq!(fixture.applier.published.log_clock.applied(), at);
 }
 
 /// Both followers are unreachable for 30 s with entries in flight, and the leader keeps its leadership.

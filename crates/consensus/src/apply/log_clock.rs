@@ -44,11 +44,11 @@ impl LogClock {
         self.earliest_deadline.store(earliest, Ordering::Release);
     }
 
-    pub(super) fn applied(&self) -> LogTime {
+    pub(crate) fn applied(&self) -> LogTime {
         LogTime(self.applied.load(Ordering::Acquire))
     }
 
-    pub(super) fn earliest_deadline(&self) -> Option<LogTime> {
+    pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {
         load_deadline(&self.earliest_deadline)
     }
 

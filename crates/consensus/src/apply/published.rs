@@ -138,15 +138,6 @@ impl PublishedState {
         Some(self.wall_clock_offset_ms.load(Ordering::Acquire)).filter(|offset_ms| *offset_ms != u64::MAX)
     }
 
-    /// Returns the applied log time.
-    pub(crate) fn log_time(&self) -> LogTime {
-        self.log_clock.applied()
-    }
-
-    pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {
-        self.log_clock.earliest_deadline()
-    }
-
     /// Returns the log time after which the leader must write an entry, even if it has no commands.
     pub(crate) fn tick_deadline(&self) -> Option<LogTime> {
         load_deadline(&self.tick_deadline)

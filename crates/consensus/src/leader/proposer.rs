@@ -268,7 +268,8 @@ impl Proposer {
         let mut due = self.published.log_clock.time_until_deadline(deadline, monotonic)?;
         // The last entry did not process all expirations that were due. Every entry with commands processes some of the
         // rest, so write an empty entry only once commands stop arriving.
-        if self.published.earliest_deadline().is_some_and(|earliest| earliest < self.published.log_time()) {
+        let log_clock = &self.published.log_clock;
+        if log_clock.earliest_deadline().is_some_and(|earliest| earliest < log_clock.applied()) {
             due = (self.last_commands_at + IDLE_THRESHOLD).saturating_sub(monotonic);
         }
         // An entry in flight may already cover the deadline, so do not write a second one for it.
@@ -333,7 +334,7 @@ impl Proposer {
                 };
                 // Allow only one expensive entry in flight, so that a new command waits behind at most one.
                 let allow_expensive = self.in_flight.expensive_entries.load(Ordering::Acquire) == 0;
-                self.pending.reject_overdue(published.log_time());
+                self.pending.reject_overdue(published.log_clock.applied());
                 self.pending.take_batch(allow_expensive, close_cost)
             }
         };

@@ -216,7 +216,7 @@ impl Node {
     /// Returns the log time of the applied state.
     #[must_use]
     pub fn now(&self) -> LogTime {
-        self.instance.published.log_time()
+        self.instance.published.log_clock.applied()
     }
 
     /// Returns the total time that this node, as the leader, excluded from log time because entries were stalled.
