@@ -75,40 +75,25 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
     if let Some((authority, token)) = args.authority.as_ref().zip(args.token.as_ref()) {
         base_options = base_options.with_authority_file(authority)?.with_token_file(token)?;
     }
-    run_workers(&args, |number, observer, journal, stop| {
-        let mut client_options = spread_over_nodes(base_options.clone(), number);
-        client_options.owner = format!("worker-{number}");
-        client_options.session_ttl = options.session_ttl;
-        client_options.observer = Some(observer);
-        let (options, is_raw_grpc) = (options.clone(), is_raw_grpc_client(number - args.first_worker));
-        async move {
-            if is_raw_grpc {
-                return run_raw_grpc_client(number, &client_options, &options, Arc::new(journal), stop).await;
-            }
-            let connected = connect_with_retry(&stop, || Client::connect(client_options.clone())).await;
-            let Some(client) = connected else { return };
-            run_worker(number, client.clone(), &options, Arc::new(journal), stop).await;
-            client.settle(DRAIN_TIMEOUT).await;
-            client.close();
-        }
-    })
-    .await
-}
-
-/// Runs all workers of this process until the driver requests a stop.
-async fn run_workers<F>(
-    args: &ClientArgs,
-    worker: impl Fn(u32, Arc<JournalObserver>, Journal, CancellationToken) -> F,
-) -> Result<()>
-where
-    F: Future<Output = ()> + Send + 'static,
-{
     let journal = Journal::create(&args.journal)?;
     let (stop, tracker) = (CancellationToken::new(), Arc::new(PhaseTracker::default()));
     let mut workers = JoinSet::new();
     for number in args.first_worker..args.first_worker + args.workers {
-        let observer = Arc::new(JournalObserver::new(number, journal.clone(), tracker.clone()));
-        workers.spawn(worker(number, observer, journal.clone(), stop.clone()));
+        let (journal, stop) = (journal.clone(), stop.clone());
+        let mut client_options = spread_over_nodes(base_options.clone(), number);
+        client_options.owner = format!("worker-{number}");
+        client_options.session_ttl = options.session_ttl;
+        client_options.observer = Some(Arc::new(JournalObserver::new(number, journal.clone(), tracker.clone())));
+        let (options, is_raw_grpc) = (options.clone(), is_raw_grpc_client(number - args.first_worker));
+        workers.spawn(async move {
+            if is_raw_grpc {
+                return run_raw_grpc_client(number, &client_options, &options, Arc::new(journal), stop).await;
+            }
+            let Some(client) = connect_with_retry(&stop, &client_options).await else { return };
+            run_worker(number, client.clone(), &options, Arc::new(journal), stop).await;
+            client.settle(DRAIN_TIMEOUT).await;
+            client.close();
+        });
     }
     tokio::select! {
         () = handle_commands(&tracker) => {}
@@ -120,13 +105,10 @@ where
     Ok(())
 }
 
-/// Retries `connect` until it succeeds. Returns `None` if `stop` is cancelled first.
-async fn connect_with_retry<T, E, F>(stop: &CancellationToken, connect: impl Fn() -> F) -> Option<T>
-where
-    F: Future<Output = Result<T, E>>,
-{
+/// Returns `None` if `stop` is cancelled first.
+async fn connect_with_retry(stop: &CancellationToken, options: &ClientOptions) -> Option<Client> {
     while !stop.is_cancelled() {
-        match connect().await {
+        match Client::connect(options.clone()).await {
             Ok(client) => return Some(client),
             Err(_) => sleep(RETRY_DELAY).await,
         }

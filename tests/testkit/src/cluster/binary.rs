@@ -51,7 +51,7 @@ fn is_up_to_date(program: &Path) -> bool {
     // Spaces in paths are escaped.
     let sources = sources.trim_end().replace("\\ ", "\0");
     let sources = sources.split(' ').map(|name| PathBuf::from(name.replace('\0', " ")));
-    let lock = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../Cargo.lock");
+    let lock = crate::workspace_root().join("Cargo.lock");
     sources.chain([lock]).all(|source| modified_at(&source).is_some_and(|modified_at| modified_at <= built_at))
 }
 
@@ -94,7 +94,7 @@ fn cargo_build(arguments: &[&str]) -> Result<()> {
     if profile.ends_with("release") {
         build.arg("--release");
     }
-    build.current_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
+    build.current_dir(crate::workspace_root());
     let status = build.status().context("cannot start cargo")?;
     ensure!(status.success(), "`cargo build {}` failed: {status}", arguments.join(" "));
     Ok(())
