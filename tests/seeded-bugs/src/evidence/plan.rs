@@ -119,8 +119,10 @@ fn simulation_tier(first_seed: usize) -> LongTier {
         let run = format!("--seeds {SEEDS_PER_SLICE} --steps 10000 --seed {first}");
         new_slice("simulation", &format!("seed-{first}"), build_and_run("sim", split_args(&run)))
     });
-    // Long enough for the cluster to discard its records of old holds.
-    let long = split_args(&format!("--seeds 4 --seed {} --steps 75000 --clients 1 --once", first_seed + 5));
+    // Long enough for the cluster to discard its records of old holds. At distant sites, one client would make too
+    // little progress.
+    let long =
+        split_args(&format!("--seeds 4 --seed {} --steps 75000 --clients 1 --round-trip 0 --once", first_seed + 5));
     let long = new_slice("simulation", "long", build_and_run("sim", long));
     LongTier { name: "simulation", slices: slices.chain([long]).collect() }
 }
