@@ -14,7 +14,8 @@ from files import File, gzipped
 ROOT = Path(__file__).resolve().parents[2]
 HOST = f"{platform.machine()}-unknown-linux-gnu"
 STATIC = "-Ctarget-feature=+crt-static"
-BYTES_MAX = 35_000_000
+# Must also fit a build without profile-guided optimization, which is the larger one.
+BYTES_MAX = 40_000_000
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/leasehold",
     "zsh": "usr/share/zsh/vendor-completions/_leasehold",
