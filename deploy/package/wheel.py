@@ -10,7 +10,7 @@ import zipfile
 from binary import Binary
 
 # `leasehold` is somebody else's on PyPI.
-PROJECT = "leasehold_cli_support"
+PROJECT = "leasehold_cli"
 
 
 def build(binary: Binary) -> tuple[str, bytes]:
