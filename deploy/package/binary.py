@@ -14,7 +14,7 @@ from files import File, gzipped
 ROOT = Path(__file__).resolve().parents[2]
 HOST = f"{platform.machine()}-unknown-linux-gnu"
 STATIC = "-Ctarget-feature=+crt-static"
-# Must also fit a build without profile-guided optimization, which is the larger one.
+# Must also fit a build without profile-guided optimization.
 BYTES_MAX = 40_000_000
 SHELLS = {
     "bash": "usr/share/bash-completion/completions/leasehold",

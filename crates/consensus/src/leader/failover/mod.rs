@@ -6,7 +6,7 @@
 //!   heartbeats, because a new leader may exit before it opens a stream. A refused connection proves the exit.
 //! - **The leader's lease is void, although its heartbeats arrive.** The leader reports that it commits nothing, or it
 //!   does not respond to the follower ([`crate::leader::stalls`]). It keeps working, and the followers' pre-vote shows
-//!   whether a majority can do without it. No node needs evidence about another for this.
+//!   whether a majority can do without it. Each node judges only by its own state and links.
 //! - **The leader serves, but another voter should lead,** because that one has a higher `leader-priority` or the
 //!   leader is sick. The leader transfers leadership. Priorities therefore never slow down an election.
 //!
