@@ -8,17 +8,7 @@ use leasehold_platform::descriptors;
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair, date_time_ymd};
 use tempfile::NamedTempFile;
 
-use crate::support::{Cluster, eventually, eventually_with_message, http_get, leasehold, run};
-
-/// Returns a temporary file that contains a new secret, and its path.
-pub(crate) fn generate_secret_file() -> (NamedTempFile, String) {
-    let generated = run(leasehold().arg("secret"));
-    assert_eq!(generated.code, 0, "{generated:?}");
-    let mut file = NamedTempFile::new().unwrap();
-    file.write_all(generated.stdout.as_bytes()).unwrap();
-    let path = file.path().to_str().unwrap().to_owned();
-    (file, path)
-}
+use crate::support::{Cluster, eventually, eventually_with_message, generate_secret_file, http_get, leasehold, run};
 
 #[test]
 fn enabling_tls_and_rotating_secret_on_live_cluster_keeps_locks() {

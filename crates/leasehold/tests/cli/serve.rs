@@ -9,8 +9,12 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::encryption::generate_secret_file;
-use crate::support::{Cluster, eventually, eventually_with_message, http_get, report_skipped, wait_until_ready};
+use crate::support::{
+    Cluster, eventually, eventually_with_message, generate_secret_file, http_get, report_skipped, wait_until_ready,
+};
+
+const FREE_PORTS: [&str; 6] =
+    ["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"];
 
 fn leasehold() -> Command {
     let mut command = crate::support::leasehold();
@@ -26,8 +30,7 @@ fn serve_command(data_dir: &Path) -> Command {
 fn serve_command_with_log_format(format: &str, data_dir: &Path) -> Command {
     let mut command = leasehold();
     command.args(["serve", "--node-id", "1", "--peers", "1=127.0.0.1:1", "--bootstrap", "--log-format", format]);
-    command.args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"]);
-    command.arg("--data-dir").arg(data_dir);
+    command.args(FREE_PORTS).arg("--data-dir").arg(data_dir);
     command
 }
 
@@ -163,8 +166,7 @@ fn node_that_joins_without_the_secret_reports_why_its_peer_is_unreachable() {
     let peer = cluster.listen_addresses()[1];
     let mut command = leasehold();
     command.args(["serve", "--node-id", "2", "--peers", &format!("1={peer},2=127.0.0.1:1"), "--log-format", "json"]);
-    command.args(["--listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--http-listen", "127.0.0.1:0"]);
-    command.arg("--data-dir").arg(dir.path());
+    command.args(FREE_PORTS).arg("--data-dir").arg(dir.path());
     let (_node, fields) = NodeProcess::start(command);
     let readiness = || http_get(fields["http"].as_str().unwrap(), "/readyz");
     eventually_with_message(readiness, || readiness().contains(&format!("unreachable: node 1 at {peer}: ")));

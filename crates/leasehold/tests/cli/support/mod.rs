@@ -14,7 +14,7 @@ use leasehold_cli_support::local_cluster::{
 use leasehold_client::clock::{Clock, Moment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 use crate::binary;
 
@@ -41,6 +41,16 @@ pub(crate) fn leasehold() -> Command {
 pub(crate) fn path_with_binary() -> String {
     let directory = binary().parent().unwrap();
     format!("{}:{}", directory.display(), std::env::var("PATH").unwrap())
+}
+
+/// Returns a temporary file that contains a new secret, and its path.
+pub(crate) fn generate_secret_file() -> (NamedTempFile, String) {
+    let generated = run(leasehold().arg("secret"));
+    assert_eq!(generated.code, 0, "{generated:?}");
+    let mut file = NamedTempFile::new().unwrap();
+    file.write_all(generated.stdout.as_bytes()).unwrap();
+    let path = file.path().to_str().unwrap().to_owned();
+    (file, path)
 }
 
 #[derive(Debug)]
