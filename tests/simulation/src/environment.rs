@@ -405,9 +405,9 @@ impl SimEnv<'_> {
         up.filter(ended).collect()
     }
 
-    /// Calls `action` on a node's disk if the node is still a member.
+    /// Calls `action` on a node's disk. A removed node rejoins with the same disk, so its faults must end, too.
     pub(super) fn with_disk(&self, id: u64, action: impl FnOnce(&SimDisk)) {
-        if let Some(node) = self.nodes.get(&id) {
+        if let Some(node) = self.nodes.get(&id).or_else(|| self.removed_nodes.get(&id)) {
             action(&node.disk);
         }
     }

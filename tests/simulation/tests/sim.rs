@@ -257,6 +257,15 @@ fn removal_that_would_rely_on_a_very_slow_disk_is_rejected() {
     assert!(cases["answers/remove no"].as_u64() > Some(0), "{cases}");
 }
 
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn node_that_was_removed_during_a_disk_pause_joins_again() {
+    let (output, summary) = run_sim_as_drawn(&["--seed", "70485", "--once"]).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+    assert!(summary["hits"].to_string().contains("disk-pause"), "{summary}");
+    assert_eq!(summary["member_changes"]["joined"], 2, "{summary}");
+}
+
 /// The leader loses large packets, in seed 1296 while a node is still backing off after an unrelated step-down.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
