@@ -15,7 +15,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 /// Number of new grants that count as progress.
 const PROGRESS_GRANTS_MIN: u64 = 15;
 
-/// Number of entries that a log needs after its snapshot to exercise every log invariant.
+/// Number of committed entries that a log needs after its snapshot to exercise every log invariant.
 const REPLAYABLE_ENTRIES_MIN: usize = 2;
 
 /// Limits the number of concurrent clusters so that two cores can keep up. A cluster is idle most of the time.
@@ -166,7 +166,7 @@ impl TestRun {
         let mut node_logs = self.cluster.stop_and_dump_logs()?;
         // All nodes take a snapshot at the same entry. If that was the last entry, no log has anything to replay.
         // Restart the nodes in that case, because each election appends an entry.
-        while node_logs.iter().all(|log| log.entries.len() < REPLAYABLE_ENTRIES_MIN) {
+        while node_logs.iter().all(|log| log.committed_entries().count() < REPLAYABLE_ENTRIES_MIN) {
             for id in self.cluster.ids() {
                 let node = self.cluster.node_mut(id);
                 node.clear_startup_failpoints();
