@@ -101,5 +101,5 @@ async def driver(language: str, checkout: Path, out: Path, with_etcd: bool) -> P
         run(PROGRAMS / "install", "node")
         plugins = [PLUGINS / "redis-plugin.mjs", INSTALLED / "redlock/node_modules"]
         versions = f"Node.js {version('node', '--version')}, redlock {pins('npm')['redlock']}"
-    command = await build("asyncio" if language == "python" else language, checkout, ROOT / DRIVERS, out, plugins, optimize=True)
+    command = await build("asyncio" if language == "python" else language, checkout, checkout / DRIVERS, out, plugins, optimize=True)
     return Program(command, versions, WARM_UP_SECONDS.get(language, 0))
