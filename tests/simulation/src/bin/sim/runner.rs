@@ -2,7 +2,7 @@
 //! crashes, so runs that share a process would not be deterministic.
 
 use std::collections::VecDeque;
-use std::io::{IsTerminal, Write};
+use std::io::{ErrorKind, IsTerminal, Write};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
@@ -81,7 +81,12 @@ pub(super) fn run_all_seeds(arguments: &Arguments) -> Result<bool> {
         workers.into_iter().try_for_each(|worker| worker.join().unwrap_or_else(|_| anyhow::bail!("a worker panicked")))
     })?;
     let summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
-    summary.print(started_at.elapsed());
+    // A reader that stops early, such as `head`, must not change the exit status or prevent the JSON file.
+    if let Err(error) = summary.write_text(&mut std::io::stdout().lock(), started_at.elapsed())
+        && error.kind() != ErrorKind::BrokenPipe
+    {
+        return Err(error).context("cannot print the summary");
+    }
     if let Some(path) = &arguments.json {
         std::fs::write(path, summary.to_json(started_at.elapsed())?).with_context(|| path.display().to_string())?;
     }

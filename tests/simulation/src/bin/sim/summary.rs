@@ -1,6 +1,7 @@
 //! Aggregated results of all seeds.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::time::Duration;
 
 use anyhow::Result;
@@ -117,8 +118,9 @@ impl Summary {
         self.seed_count as f64 * 60.0 / elapsed.as_secs_f64().max(0.001)
     }
 
-    pub(super) fn print(&self, elapsed: Duration) {
-        println!(
+    pub(super) fn write_text(&self, out: &mut impl Write, elapsed: Duration) -> io::Result<()> {
+        writeln!(
+            out,
             "{} seeds from {}, {} steps each{}: {:.2} simulated hours in {:.1} s, {:.0} seeds a minute",
             self.seed_count,
             self.arguments.first_seed,
@@ -127,43 +129,47 @@ impl Summary {
             self.simulated_hours(),
             elapsed.as_secs_f64(),
             self.seeds_per_minute(elapsed)
-        );
+        )?;
         let Self { calls, grants, entries, syncs, term_count, .. } = self;
         let faults: u64 = self.fault_counts.values().sum();
-        println!(
+        writeln!(
+            out,
             "{calls} calls, {grants} grants, {entries} log entries, {syncs} syncs, {term_count} terms, {faults} faults"
-        );
-        println!("changes of members: {:?}", self.membership_changes);
-        println!("changes of callers: {:?}", self.access_changes);
-        println!("holds on the WebSocket: {:?}", self.websocket_events);
-        self.print_cases();
-        println!("{:<14} {:<9} {:>8} {:>8?}", "fault", "role", "hits", Phase::ALL.map(Phase::name));
+        )?;
+        writeln!(out, "changes of members: {:?}", self.membership_changes)?;
+        writeln!(out, "changes of callers: {:?}", self.access_changes)?;
+        writeln!(out, "holds on the WebSocket: {:?}", self.websocket_events)?;
+        self.write_cases(out)?;
+        writeln!(out, "{:<14} {:<9} {:>8} {:>8?}", "fault", "role", "hits", Phase::ALL.map(Phase::name))?;
         for (injected, count) in &self.fault_counts {
             let phases = Phase::ALL.map(|phase| self.coverage_cells.get(&(*injected, phase)).copied().unwrap_or(0));
-            println!("{:<14} {:<9} {count:>8} {phases:>8?}", injected.fault, role_name(*injected));
+            writeln!(out, "{:<14} {:<9} {count:>8} {phases:>8?}", injected.fault, role_name(*injected))?;
         }
         let missing = self.uncovered_cells();
         if !missing.is_empty() {
-            println!("never hit: {}", missing.join(", "));
+            writeln!(out, "never hit: {}", missing.join(", "))?;
         }
         for (seed, problems) in self.failed_seeds.iter().take(SHOWN_FAILURES_MAX) {
-            println!("seed {seed}:");
-            problems.iter().for_each(|problem| println!("  {problem}"));
+            writeln!(out, "seed {seed}:")?;
+            for problem in problems {
+                writeln!(out, "  {problem}")?;
+            }
             let repeat = self.arguments.child_args(*seed).join(" ");
-            println!("  repeat: cargo run --release -p leasehold-simulation --bin sim -- {repeat}");
+            writeln!(out, "  repeat: cargo run --release -p leasehold-simulation --bin sim -- {repeat}")?;
         }
-        println!("{} passed, {} failed", self.seed_count - self.failed_seeds.len() as u64, self.failed_seeds.len());
+        writeln!(out, "{} passed, {} failed", self.seed_count - self.failed_seeds.len() as u64, self.failed_seeds.len())
     }
 
-    fn print_cases(&self) {
+    fn write_cases(&self, out: &mut impl Write) -> io::Result<()> {
         let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (case, count) in &self.cases {
             let (group, case) = case.split_once('/').unwrap_or(("minimum holds and slots", case));
             groups.entry(group).or_default().push(format!("{count} {case}"));
         }
         for (group, counts) in groups {
-            println!("{group}: {}", counts.join(", "));
+            writeln!(out, "{group}: {}", counts.join(", "))?;
         }
+        Ok(())
     }
 
     pub(super) fn to_json(&self, elapsed: Duration) -> Result<String> {
