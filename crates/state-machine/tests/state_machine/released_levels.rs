@@ -5,10 +5,10 @@ use leasehold_state_machine::*;
 
 use crate::log::*;
 
-/// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, 0.3.0 (a850115) at level 6, and 0.4.0
-/// (42da7c9) at level 7. If the generator changes, compute them again with those releases.
-const RELEASED_CHECKSUMS: [u32; 7] =
-    [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578, 225_044_229, 4_207_734_565];
+/// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, 0.3.0 (a850115) at level 6, 0.4.0 (42da7c9)
+/// at level 7, and 0.5.0 at level 8. If the generator changes, compute them again with those releases.
+const RELEASED_CHECKSUMS: [u32; 8] =
+    [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578, 225_044_229, 4_207_734_565, 4_009_079_602];
 const LOG_COUNT: u64 = 100;
 const ENTRIES_PER_LOG: u64 = 200;
 const NAMES: [&str; 3] = ["a", "ab", "c"];
@@ -93,7 +93,7 @@ impl Generator {
         }
     }
 
-    /// Below level 7 this draws only an operation, so that the checksums of earlier releases stay valid.
+    /// Draws what a level added only from that level on, so that the checksums of earlier releases stay valid.
     fn command(&mut self, level: u32) -> Command {
         let command = Command::new(self.operation());
         if level < LEVEL_REDIS_MOVES {
@@ -101,9 +101,15 @@ impl Generator {
         }
         let (user, version) = (self.pick(&["", "ann"]), self.pick(&[0, 1, 2]));
         match self.below(16) {
-            0 => {
+            // Finishing a move takes two records in sequence, so they are drawn more often.
+            draw if draw == 0 || (draw >= 12 && level >= LEVEL_FINISHED_MOVES) => {
                 let (namespace, user, details) = (NAMESPACE.into(), user.into(), String::new());
-                let (owner, is_closed) = (OwningSide::Redis, self.pick(&[false, true]));
+                let is_closed = self.pick(&[false, true]);
+                let owner = if level < LEVEL_FINISHED_MOVES {
+                    OwningSide::Redis
+                } else {
+                    self.pick(&[OwningSide::Redis, OwningSide::Cluster, OwningSide::Finished])
+                };
                 let record = RedisMove { namespace, user, version, owner, is_closed, details };
                 let previous_version = self.pick(&[0, 1, 2]);
                 Command::new(Operation::SetRedisMove(Box::new(SetRedisMove { record, previous_version })))
@@ -112,6 +118,9 @@ impl Generator {
             2..6 => {
                 let sender = RedisSender { user_hash: RedisSender::hash_user(user), copy_version: version };
                 Command { redis_sender: Some(sender), ..command }
+            }
+            6 if level >= LEVEL_RAISE_TOKENS => {
+                Command::new(Operation::RaiseTokens { minimum: COUNTER_START + self.below(1 << 20) })
             }
             _ => command,
         }
@@ -144,7 +153,7 @@ fn checksum_at(level: u32) -> u32 {
 #[test]
 fn released_levels_apply_entries_as_released() {
     assert_eq!(
-        [1, 2, 3, 4, 5, 6, 7].map(checksum_at),
+        [1, 2, 3, 4, 5, 6, 7, 8].map(checksum_at),
         RELEASED_CHECKSUMS,
         "a change to `apply` needs a new format level"
     );
