@@ -24,6 +24,19 @@ fn violations_text(summary: &Value) -> String {
     summary["broken"].to_string()
 }
 
+#[test]
+fn closed_pipe_changes_neither_the_exit_status_nor_the_json_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let json = dir.path().join("summary.json");
+    let (reader, writer) = std::io::pipe().unwrap();
+    drop(reader);
+    let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+    sim.args("--seed 1 --steps 100 --voters 1 --rounds 0 --persistent none --ask none --once".split(' '));
+    let output = sim.arg("--json").arg(&json).stdout(writer).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert!(json.exists());
+}
+
 /// Takes longer than 5 s: runs several full simulations, each twice.
 #[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {

@@ -2,11 +2,12 @@
 //! crashes, so runs that share a process would not be deterministic.
 
 use std::collections::VecDeque;
-use std::io::{ErrorKind, IsTerminal, Write};
+use std::io::{IsTerminal, Write};
 use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
+use leasehold_cli_support::output::{print_bytes, stdout_error};
 use leasehold_simulation::{SimOptions, SimOutcome, run};
 use leasehold_testkit::clock::Moment;
 
@@ -81,14 +82,14 @@ pub(super) fn run_all_seeds(arguments: &Arguments) -> Result<bool> {
         workers.into_iter().try_for_each(|worker| worker.join().unwrap_or_else(|_| anyhow::bail!("a worker panicked")))
     })?;
     let summary = summary.into_inner().unwrap_or_else(PoisonError::into_inner);
-    // A reader that stops early, such as `head`, must not change the exit status or prevent the JSON file.
-    if let Err(error) = summary.write_text(&mut std::io::stdout().lock(), started_at.elapsed())
-        && error.kind() != ErrorKind::BrokenPipe
-    {
-        return Err(error).context("cannot print the summary");
-    }
+    let mut text = Vec::new();
+    summary.write_text(&mut text, started_at.elapsed())?;
+    print_bytes(&text);
     if let Some(path) = &arguments.json {
         std::fs::write(path, summary.to_json(started_at.elapsed())?).with_context(|| path.display().to_string())?;
+    }
+    if let Some(error) = stdout_error() {
+        anyhow::bail!("cannot print the summary: {error}");
     }
     Ok(summary.passed())
 }
