@@ -1,4 +1,4 @@
-"""Runs each program in both forms, and prints the table that docs/chaos.md shows."""
+"""Runs each program in both forms, and prints how often `leasehold chaos` was right."""
 
 from __future__ import annotations
 
