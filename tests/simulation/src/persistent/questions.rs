@@ -226,9 +226,11 @@ impl PersistentFaultRun<'_, '_> {
         self.start_load();
         self.probes.values().for_each(|probe| probe.measurements.lock().latencies.clear());
         let (stopped_at, latency_max) = (Moment::now(), scenario.expectations().latency_max);
-        // A cluster that tolerates no failure has one as soon as a full disk that it needs is written to.
-        let relies_on_full_disk = dispensable_nodes.is_empty() && text.contains("is full");
-        let limit = scenario.outage_max_after_yes(question != Question::Health || relies_on_full_disk) + latency_max;
+        // A full or very slow disk still commits. A cluster that needs it until a follower has caught up is therefore
+        // degraded rather than unavailable, but grants in time only after that transfer.
+        let has_slow_disk = scenario.faults.iter().any(|placed| placed.injected.fault == SimFault::VerySlowDisk);
+        let relies_on_bad_disk = dispensable_nodes.is_empty() && (has_slow_disk || text.contains("is full"));
+        let limit = scenario.outage_max_after_yes(question != Question::Health || relies_on_bad_disk) + latency_max;
         loop {
             self.run.step()?;
             let streaks = self.probes.values().map(|probe| probe.measurements.lock().timely_grants(latency_max));
