@@ -131,6 +131,13 @@ impl Scenario {
         self.is_quorum(|id| !self.is_faulty(id))
     }
 
+    /// Returns whether a majority can commit without the lagging followers, if very slow disks count as working.
+    pub(super) fn commits_with_very_slow_disks(&self) -> bool {
+        let is_only_slow =
+            |id| self.faults.iter().all(|placed| placed.node != id || placed.injected.fault == SimFault::VerySlowDisk);
+        self.is_quorum(|id| !self.lagging.contains(&id) && (!self.is_faulty(id) || is_only_slow(id)))
+    }
+
     /// Returns whether the node itself has a fault, as opposed to one of its links or all nodes.
     pub(super) fn is_faulty(&self, id: u64) -> bool {
         self.faults.iter().any(|PlacedFault { injected, node, .. }| {

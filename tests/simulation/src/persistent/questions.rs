@@ -228,8 +228,8 @@ impl PersistentFaultRun<'_, '_> {
         let (stopped_at, latency_max) = (Moment::now(), scenario.expectations().latency_max);
         // A full or very slow disk still commits. A cluster that needs it until a follower has caught up is therefore
         // degraded rather than unavailable, but grants in time only after that transfer.
-        let has_slow_disk = scenario.faults.iter().any(|placed| placed.injected.fault == SimFault::VerySlowDisk);
-        let relies_on_bad_disk = dispensable_nodes.is_empty() && (has_slow_disk || text.contains("is full"));
+        let relies_on_bad_disk =
+            dispensable_nodes.is_empty() && (scenario.commits_with_very_slow_disks() || text.contains("is full"));
         let limit = scenario.outage_max_after_yes(question != Question::Health || relies_on_bad_disk) + latency_max;
         loop {
             self.run.step()?;
