@@ -6,7 +6,7 @@ use leasehold_state_machine::*;
 use crate::log::*;
 
 /// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, 0.3.0 (a850115) at level 6, 0.4.0 (42da7c9)
-/// at level 7, and 0.5.0 at level 8. If the generator changes, compute them again with those releases.
+/// at level 7, and 0.5.0 (7a25ae3) at level 8. If the generator changes, compute them again with those releases.
 const RELEASED_CHECKSUMS: [u32; 8] =
     [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578, 225_044_229, 4_207_734_565, 4_009_079_602];
 const LOG_COUNT: u64 = 100;
