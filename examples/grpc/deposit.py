@@ -1,0 +1,27 @@
+"""Deposits money like examples/bank/worker_fenced.py, but locks with client.py."""
+
+import signal
+import sqlite3
+import sys
+import time
+
+import bank
+from client import LockLost, lock
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # an exit releases the lock
+db = bank.connect()
+while True:
+    try:
+        with lock("account") as hold:
+            with db:
+                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [hold.token])
+                [(balance,)] = db.execute("SELECT balance FROM account")
+            time.sleep(0.02)  # stands for a call to a payment provider
+            hold.check()
+            with db:
+                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [hold.token])
+                db.execute("UPDATE account SET balance = ?", [balance + 10])
+                db.execute("INSERT INTO deposits VALUES (10)")
+            print(f"balance {balance} -> {balance + 10}")
+    except (LockLost, sqlite3.IntegrityError) as error:
+        print(error)
