@@ -16,8 +16,10 @@ mod operator;
 mod plan;
 mod processes;
 mod program;
+mod relay;
 mod report;
 mod takeover;
+mod test_links;
 mod timeline;
 mod verdict;
 mod warnings;
@@ -57,6 +59,7 @@ use self::operator::Operator;
 use self::plan::{FAULTS, FaultSet, NODES};
 use self::program::{Copy, Program, ensure_executable};
 use self::report::Report;
+pub use self::test_links::with_test_links;
 use self::timeline::{Recorder, Timeline};
 use self::verdict::{CheckResult, Run, count};
 

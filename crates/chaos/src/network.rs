@@ -11,16 +11,14 @@ use std::time::Duration;
 use leasehold_cli_support::local_cluster::{NodeAddresses, bind_five_digit_port};
 use leasehold_cli_support::os;
 use rand::seq::IndexedRandom as _;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::processes::{ProcessTree, Requester};
+use super::relay::{Chunk, relay};
 
 const BACKLOG: u32 = 1_024;
-const CHUNK_BYTES: usize = 64 << 10;
 /// The delay after a failed `accept`, for example for lack of file descriptors.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 /// What precedes a node's port in the responses of discovery and Sentinel.
@@ -195,8 +193,8 @@ impl Link {
         };
         let resets_at_start = resets(&self.conditions.borrow());
         let ((from_client, to_client), (from_node, to_node)) = (client.split(), node.split());
-        let (requests, responses) =
-            (self.forward(from_client, to_node, false), self.forward(from_node, to_client, true));
+        let requests = relay(from_client, to_node, |chunk| self.hold(chunk, false));
+        let responses = relay(from_node, to_client, |chunk| self.hold(chunk, true));
         tokio::select! {
             biased;
             () = self.wait_until(|conditions| resets(conditions) != resets_at_start) => Ok(()),
@@ -204,30 +202,22 @@ impl Link {
         }
     }
 
-    async fn forward(&self, mut from: ReadHalf<'_>, mut to: WriteHalf<'_>, is_response: bool) -> io::Result<()> {
-        let mut chunk = Vec::with_capacity(CHUNK_BYTES);
-        loop {
-            chunk.clear();
-            let read = from.read_buf(&mut chunk).await;
-            let delay = match (self.source, &*self.conditions.borrow()) {
-                (Party::Copy(_), conditions) => conditions.copy_delay,
-                (Party::Node(_), conditions) => conditions.peer_delay,
-            };
-            if !delay.is_zero() {
-                tokio::time::sleep(delay).await;
-            }
-            let is_withheld = |conditions: &Conditions| {
-                is_response && conditions.uninformed.zip(self.requester).is_some_and(|(holder, it)| holder.includes(it))
-            };
-            self.wait_until(|conditions| !self.is_cut(conditions) && !is_withheld(conditions)).await;
-            if read? == 0 {
-                return to.shutdown().await;
-            }
-            if is_response && let Some(copy) = &self.copy {
-                copy.ports.rewrite(&mut chunk);
-            }
-            to.write_all(&chunk).await?;
+    async fn hold(&self, mut chunk: Chunk, is_response: bool) -> Chunk {
+        let delay = chunk.remaining(match (self.source, &*self.conditions.borrow()) {
+            (Party::Copy(_), conditions) => conditions.copy_delay,
+            (Party::Node(_), conditions) => conditions.peer_delay,
+        });
+        if !delay.is_zero() {
+            tokio::time::sleep(delay).await;
         }
+        let is_withheld = |conditions: &Conditions| {
+            is_response && conditions.uninformed.zip(self.requester).is_some_and(|(holder, it)| holder.includes(it))
+        };
+        self.wait_until(|conditions| !self.is_cut(conditions) && !is_withheld(conditions)).await;
+        if is_response && let Some(copy) = &self.copy {
+            copy.ports.rewrite(&mut chunk.bytes);
+        }
+        chunk
     }
 
     fn is_cut(&self, conditions: &Conditions) -> bool {

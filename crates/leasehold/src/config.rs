@@ -218,6 +218,11 @@ impl Settings {
             let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
             read_cluster_size(path).map_err(invalid)?;
         }
+        let mut dialer = security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers);
+        if let Some(path) = &args.test_links {
+            let invalid = |error| ConfigError::new("test-links", format!("{}: {error}", display_path(path)));
+            dialer = leasehold_chaos::with_test_links(dialer, path).map_err(invalid)?;
+        }
         let node = NodeOptions {
             node_id,
             data_dir,
@@ -241,7 +246,7 @@ impl Settings {
                 None => Clock::system(),
             },
             storage: Storage::on_disk(),
-            dialer: security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers),
+            dialer,
         };
         node.validate()?;
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
