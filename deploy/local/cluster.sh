@@ -1,37 +1,47 @@
 #!/usr/bin/env bash
 # A Leasehold cluster of real processes on this machine, for experiments and fault injection.
 #
-#   cluster.sh up [N]      start N nodes (default 3), or those that are not running, and wait for a leader
-#   cluster.sh down        stop all nodes gracefully and keep their data
-#   cluster.sh status      show the processes and the cluster status
-#   cluster.sh kill N      kill -9 node N
-#   cluster.sh stop N      freeze node N with SIGSTOP
-#   cluster.sh cont N      resume node N with SIGCONT
-#   cluster.sh restart N   stop node N gracefully if it is running, then start it
-#   cluster.sh wipe N      kill -9 node N and delete its data
-#   cluster.sh logs N      show the end of node N's log
+#   cluster.sh up [COUNT]         start COUNT nodes (default 3), or those that are not running, and wait for a leader
+#   cluster.sh down               stop all nodes gracefully and keep their data
+#   cluster.sh status             show the processes, the active faults and the cluster status
+#   cluster.sh logs NODE          show the end of its log
 #
-# N is a node's number, or "leader".
+#   cluster.sh kill NODE          kill -9 it
+#   cluster.sh stop NODE          freeze it with SIGSTOP
+#   cluster.sh cont NODE          resume it with SIGCONT
+#   cluster.sh restart NODE       stop it gracefully if it is running, then start it
+#   cluster.sh wipe NODE          kill -9 it and delete its data
+#
+#   cluster.sh isolate NODES      cut them off from the other nodes; clients still reach them
+#   cluster.sh cut NODE NODE      cut the link between two nodes
+#   cluster.sh delay NODES 200ms  delay their links to other nodes by this much in each direction
+#   cluster.sh clock NODES +1h    step their wall clocks forward, or back with -1h
+#   cluster.sh heal               end these four kinds of fault, which otherwise outlast restarts
+#
+# NODE is a node's number, or "leader". NODES is one of those, or a list such as 1,2.
+# Fencing tokens follow the nodes' clocks forward, and heal does not lower them again.
 #
 # Environment:
 #   LEASEHOLD_LOCAL_DIR    data, logs and pids (default: .leasehold-local at the top of the repository)
 #   LEASEHOLD_LOCAL_PORT   first port (default 7400): node i has this + 10 * (i - 1) for clients, the next for peers,
 #                          the next for HTTP, and the next for Redis
-#   LEASEHOLD_BIN          the binary (default: the release build, built if missing)
+#   LEASEHOLD_BIN          the binary (default: the newer of the debug and the release build, built if both are missing)
 #   LEASEHOLD_CONFIG       a config file for every node
 #   LEASEHOLD_SECRET_FILE  the secret that encrypts the cluster, made if there is no such file; nodes, clients and this
 #                          script read it
 set -euo pipefail
 
-here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../.." && pwd)
+here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
+. "$here/lib/binary.sh"
+. "$here/lib/faults.sh"
 dir=${LEASEHOLD_LOCAL_DIR:-$root/.leasehold-local}
 first_port=${LEASEHOLD_LOCAL_PORT:-7400}
 nodes_max=9
+leader_wait_s=30
 
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "cluster.sh: $1"; exit "${2:-1}"; }
-usage() { sed -n '2,14s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 64; }
+usage() { sed -n '/^# Environment/q; 2,$s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 64; }
 
 client_port() { echo $((first_port + 10 * ($1 - 1))); }
 peer_port() { echo $((first_port + 10 * ($1 - 1) + 1)); }
@@ -73,31 +83,16 @@ peers() {
     echo "$list"
 }
 
-binary() {
-    if [ -n "${LEASEHOLD_BIN:-}" ]; then
-        [ -x "$LEASEHOLD_BIN" ] || fail "LEASEHOLD_BIN=$LEASEHOLD_BIN is not executable"
-        echo "$LEASEHOLD_BIN"
-        return
-    fi
-    local built=${CARGO_TARGET_DIR:-$root/target}/release/leasehold
-    if [ ! -x "$built" ]; then
-        say "building $built"
-        (cd "$root" && cargo build --release -p leasehold --bin leasehold) >&2
-    fi
-    echo "$built"
+command_line() {
+    if [ -r "/proc/$1/cmdline" ]; then tr '\0' ' ' <"/proc/$1/cmdline"; else ps -ww -p "$1" -o args=; fi 2>/dev/null
 }
 
 # The pid of node $1 if it runs. A pid file may outlive its process, and the number may be somebody else's by now.
 pid_of() {
-    local pid args
+    local pid
     [ -r "$dir/node-$1.pid" ] || return 1
     pid=$(cat "$dir/node-$1.pid")
-    if [ -r "/proc/$pid/cmdline" ]; then
-        args=$(tr '\0' ' ' <"/proc/$pid/cmdline")
-    else
-        args=$(ps -p "$pid" -o args= 2>/dev/null) || return 1
-    fi
-    case $args in *"--data-dir $dir/node-$1 "*) echo "$pid" ;; *) return 1 ;; esac
+    case $(command_line "$pid") in *"--data-dir $dir/node-$1 "*) echo "$pid" ;; *) return 1 ;; esac
 }
 
 state_of() {
@@ -109,10 +104,33 @@ state_of() {
     esac
 }
 
-need_node() {
-    case ${1:-} in '' | *[!0-9]*) usage ;; esac
-    [ "$1" -ge 1 ] && [ "$1" -le "$(node_count)" ] || fail "there is no node $1: the nodes are 1 to $(node_count)" 64
+# Prints the number of the node that $1 names.
+node_number() {
+    local node=$1
+    node_count >/dev/null
+    case $node in
+        [Ll][Ee][Aa][Dd][Ee][Rr])
+            node=$(await_leader 10 "name a node by its number") || exit
+            say "node $node is the leader"
+            ;;
+        '' | *[!0-9]*) fail "'$node' is not a node: use a number from 1 to $(node_count), or leader" 64 ;;
+    esac
+    [ "$node" -ge 1 ] && [ "$node" -le "$(node_count)" ] || fail "there is no node $node: the nodes are 1 to $(node_count)" 64
+    echo $((10#$node))
 }
+
+# Prints the numbers of the nodes in the arguments, each once and separated by commas.
+node_list() {
+    local words word node list=""
+    IFS=', ' read -ra words <<<"$*"
+    for word in "${words[@]:-}"; do
+        node=$(node_number "$word") || exit
+        contains "$list" "$node" || list="$list${list:+,}$node"
+    done
+    echo "$list"
+}
+
+contains() { case ,$1, in *",$2,"*) ;; *) return 1 ;; esac; }
 
 need_running() { pid_of "$1" || fail "node $1 is not running"; }
 
@@ -120,6 +138,10 @@ start_node() {
     local bin
     pid_of "$1" >/dev/null && return
     bin=$(binary)
+    # Another cluster on this port would answer in place of the node.
+    if (: <>"/dev/tcp/127.0.0.1/$(client_port "$1")") 2>/dev/null; then
+        fail "port $(client_port "$1") is in use: stop \`leasehold dev\` or the other cluster, or set LEASEHOLD_LOCAL_PORT"
+    fi
     set -- "$1" serve ${LEASEHOLD_CONFIG:+--config "$LEASEHOLD_CONFIG"} --node-id "$1" --data-dir "$dir/node-$1" \
         --listen "127.0.0.1:$(client_port "$1")" --peer-listen "127.0.0.1:$(peer_port "$1")" \
         --http-listen "127.0.0.1:$(http_port "$1")" --redis-listen "127.0.0.1:$(redis_port "$1")" \
@@ -128,6 +150,10 @@ start_node() {
     [ -n "${LEASEHOLD_CONFIG:-}${LEASEHOLD_DAPR_STORE:-}" ] || set -- "$@" --dapr-store lockstore
     local node=$1
     shift
+    if binary_has_faults; then
+        write_fault_files "$node"
+        set -- "$@" --test-links "$dir/node-$node.links" --test-clock "$dir/node-$node.clock"
+    fi
     nohup "$bin" "$@" >>"$dir/node-$node.log" 2>&1 </dev/null &
     echo $! >"$dir/node-$node.pid"
 }
@@ -154,13 +180,56 @@ kill_node() {
     rm -f "$dir/node-$1.pid"
 }
 
+# Runs `cluster status` on the nodes that reach a majority, if there are any. A leader that is cut off still reports
+# itself as the leader for a while.
+cluster_status() {
+    local i list=""
+    for ((i = 1; i <= $(node_count); i++)); do
+        ! reaches_majority "$i" || list="$list${list:+,}127.0.0.1:$(client_port "$i")"
+    done
+    "$(binary)" cluster status --endpoints "${list:-$(endpoints)}" "$@"
+}
+
+# Prints the number of a leader that runs and reaches a majority, or fails.
 leader() {
-    "$(binary)" cluster status --endpoints "$(endpoints)" -o json 2>/dev/null |
-        sed -n 's/.*"leader"[[:space:]]*:[[:space:]]*\([0-9][0-9]*\).*/\1/p' | head -n 1
+    local node
+    node=$(cluster_status --timeout 2s -o json 2>/dev/null | sed -n 's/.*"leader"[[:space:]]*:[[:space:]]*\([0-9][0-9]*\).*/\1/p')
+    [ -n "$node" ] && pid_of "$node" >/dev/null && reaches_majority "$node" && echo "$node"
+}
+
+# Like leader, but waits for up to $1 seconds, and reports why every few seconds. Then it fails with the remedy $2. The
+# command $3, if any, runs before each attempt.
+await_leader() {
+    local start=$SECONDS next_report=$((SECONDS + 3))
+    until ${3:-true}; leader; do
+        [ $((SECONDS - start)) -lt "$1" ] || fail "no leader after $1 seconds; $2"
+        if [ "$SECONDS" -ge "$next_report" ]; then
+            say "still waiting for a leader: $(why_no_leader)"
+            next_report=$((SECONDS + 5))
+        fi
+        sleep 0.1
+    done
+}
+
+why_no_leader() {
+    local i state
+    for ((i = 1; i <= $(node_count); i++)); do
+        state=$(state_of "$i")
+        [ "${state%% *}" = running ] || printf 'node %s is %s; ' "$i" "$state"
+    done
+    print_faults | sed 's/$/; /' | tr -d '\n'
+    cluster_status --timeout 1s 2>&1 >/dev/null | sed -n '1s/^leasehold: //p'
+}
+
+need_all_running() {
+    local i
+    for ((i = 1; i <= $(node_count); i++)); do
+        pid_of "$i" >/dev/null || { tail -n 5 "$dir/node-$i.log" >&2; fail "node $i exited; see $dir/node-$i.log"; }
+    done
 }
 
 up() {
-    local count=${1:-} i tries named
+    local count=${1:-} i named
     case $count in *[!0-9]*) usage ;; esac
     if [ -r "$dir/nodes" ]; then
         [ -z "$count" ] || [ "$count" -eq "$(node_count)" ] ||
@@ -170,25 +239,18 @@ up() {
     count=${count:-3}
     [ "$count" -ge 1 ] && [ "$count" -le "$nodes_max" ] || fail "the number of nodes must be between 1 and $nodes_max" 64
     binary >/dev/null
+    need_binary_for_active_faults
     if [ -n "${LEASEHOLD_SECRET_FILE:-}" ] && [ ! -e "$LEASEHOLD_SECRET_FILE" ]; then
         (umask 077 && "$(binary)" secret >"$LEASEHOLD_SECRET_FILE")
     fi
     mkdir -p "$dir"
     echo "$count" >"$dir/nodes"
     for ((i = 1; i <= count; i++)); do start_node "$i"; done
-    for ((tries = 0; tries < 300; tries++)); do
-        for ((i = 1; i <= count; i++)); do
-            pid_of "$i" >/dev/null || { tail -n 5 "$dir/node-$i.log" >&2; fail "node $i exited; see $dir/node-$i.log"; }
-        done
-        named=$(leader) || true
-        if [ -n "$named" ]; then
-            say "$count nodes are running, node $named is the leader; data and logs are in $dir"
-            print_variables
-            return
-        fi
-        sleep 0.1
-    done
-    fail "no leader after 30 seconds; see the logs in $dir"
+    say "waiting for the nodes to elect a leader"
+    named=$(await_leader "$leader_wait_s" "see the logs in $dir" need_all_running)
+    say "$count nodes are running, node $named is the leader; data and logs are in $dir"
+    print_faults >&2
+    print_variables
 }
 
 down() {
@@ -204,46 +266,46 @@ status() {
     for ((i = 1; i <= $(node_count); i++)); do
         echo "node $i: $(state_of "$i"), clients 127.0.0.1:$(client_port "$i")"
     done
-    "$(binary)" cluster status --endpoints "$(endpoints)"
+    print_faults
+    cluster_status
 }
 
 verb=${1:-}
 [ -n "$verb" ] || usage
 shift
-if [ "${1:-}" = leader ] && [ "$verb" != up ]; then
-    node_count >/dev/null
-    named=$(leader) || true
-    [ -n "$named" ] || fail "the cluster has no leader: name a node by its number"
-    say "node $named is the leader"
-    set -- "$named"
-fi
+case $verb in
+    kill | stop | cont | restart | wipe | logs)
+        [ $# -ge 1 ] || fail "$verb needs a node, as in: cluster.sh $verb 2" 64
+        node=$(node_number "$1")
+        ;;
+    down | status | isolate | cut | delay | clock | heal) node_count >/dev/null ;;
+esac
 case $verb in
     up) up "$@" ;;
     down) down ;;
     status) status ;;
+    logs) tail -n 100 "$dir/node-$node.log" ;;
     kill)
-        need_node "${1:-}"
-        pid=$(need_running "$1")
-        kill_node "$1"
+        need_running "$node" >/dev/null
+        kill_node "$node"
         ;;
     stop | cont)
-        need_node "${1:-}"
-        pid=$(need_running "$1")
+        pid=$(need_running "$node")
         if [ "$verb" = stop ]; then kill -STOP "$pid"; else kill -CONT "$pid"; fi
         ;;
     restart)
-        need_node "${1:-}"
-        end_node "$1"
-        start_node "$1"
+        need_binary_for_active_faults
+        end_node "$node"
+        start_node "$node"
         ;;
     wipe)
-        need_node "${1:-}"
-        kill_node "$1"
-        rm -rf "${dir:?}/node-$1"
+        kill_node "$node"
+        rm -rf "${dir:?}/node-$node"
         ;;
-    logs)
-        need_node "${1:-}"
-        tail -n 100 "$dir/node-$1.log"
-        ;;
+    isolate) isolate "$@" ;;
+    cut) cut_link "$@" ;;
+    delay) delay_links "$@" ;;
+    clock) step_clocks "$@" ;;
+    heal) heal "$@" ;;
     *) usage ;;
 esac

@@ -1,0 +1,60 @@
+# What the scenarios share. Sourcing this starts three nodes, which are stopped and deleted when the scenario ends. They
+# have a directory and ports of their own, so a cluster from `cluster.sh up` can keep running.
+set -euo pipefail
+
+local_dir=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
+. "$local_dir/lib/binary.sh"
+LEASEHOLD_BIN=$(binary)
+# Variables for another cluster must not reach this one.
+for name in $(compgen -e | grep '^LEASEHOLD_' | grep -vxE 'LEASEHOLD_(BIN|LOCAL_PORT|LOG)'); do unset "$name"; done
+work=$(mktemp -d "${TMPDIR:-/tmp}/leasehold-scenario.XXXXXX")
+export LEASEHOLD_BIN LEASEHOLD_LOCAL_DIR=$work/cluster LEASEHOLD_LOCAL_PORT=${LEASEHOLD_LOCAL_PORT:-7500}
+
+step() { printf '\n== %s\n' "$*"; }
+passed() { printf '\nPASSED: %s\n' "$*"; }
+failed() { printf '\nFAILED: %s\n' "$*" >&2; exit 1; }
+
+cluster() { "$local_dir/cluster.sh" "$@"; }
+address() { echo "127.0.0.1:$((LEASEHOLD_LOCAL_PORT + 10 * ($1 - 1)))"; }
+
+# Runs the command line on any node.
+leasehold() { "$LEASEHOLD_BIN" "$@"; }
+
+# on NODE ARGS... runs the command line on that node alone.
+on() { leasehold "${@:2}" --endpoints "$(address "$1")" --discover false; }
+
+# field NAME prints that number from the JSON on stdin.
+field() { sed -n "s/.*\"$1\":\"\{0,1\}\([0-9][0-9]*\).*/\1/p"; }
+
+# eventually COMMAND... repeats a command until it succeeds, for up to a minute.
+eventually() {
+    local deadline=$((SECONDS + 60))
+    until "$@" >"$work/attempt" 2>&1; do
+        [ "$SECONDS" -lt "$deadline" ] || { cat "$work/attempt" >&2; return 1; }
+        sleep 0.2
+    done
+    cat "$work/attempt"
+}
+
+# expect_status CODE COMMAND... succeeds if the command exits with that code. `leasehold --help` lists the codes.
+expect_status() {
+    local status=0
+    "${@:2}" || status=$?
+    [ "$status" = "$1" ]
+}
+
+clean_up() {
+    local status=$? pid
+    for pid in $(jobs -p); do kill "$pid" 2>/dev/null || true; done
+    cluster down 2>/dev/null || true
+    if [ "$status" = 1 ]; then echo "The data and logs are in $work" >&2; else rm -rf "$work"; fi
+}
+trap clean_up EXIT
+trap 'exit 130' INT
+trap 'exit 143' TERM
+
+step "Start three nodes"
+cluster up 3 2>&1 | grep -v '^export '
+LEASEHOLD_ENDPOINTS=$(address 1),$(address 2),$(address 3)
+export LEASEHOLD_ENDPOINTS
+leasehold cluster health --wait 60s

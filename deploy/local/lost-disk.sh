@@ -1,0 +1,30 @@
+#!/usr/bin/env bash
+# Deletes the data of each node in turn, and lets it rejoin. In the end, no disk that stored the lock is left.
+#
+# Guarantee: a lock survives the loss of any one disk, and fencing tokens keep increasing.
+. "$(dirname "$0")/lib/scenario.sh"
+
+step "alice acquires orders"
+alice=$(leasehold acquire orders --owner alice --ttl 10m -o json | field token)
+echo "token $alice"
+
+for node in 1 2 3; do
+    step "Node $node loses its disk, and the other two keep the lock"
+    cluster wipe "$node"
+    expect_status 75 leasehold acquire orders --owner bob --try --timeout 60s ||
+        failed "bob was not denied the lock that alice holds"
+
+    step "Node $node starts with an empty directory, and copies the state from the others"
+    cluster restart "$node"
+    eventually on "$node" check orders "$alice" || failed "node $node does not report alice's lock"
+    # Two lost disks at once would be a lost majority, so wait until this node votes again.
+    leasehold cluster health --wait 60s || failed "the cluster did not recover"
+done
+
+step "alice releases the lock, and bob gets a higher token"
+leasehold release orders "$alice" || failed "alice lost her lock"
+bob=$(leasehold acquire orders --owner bob --try -o json | field token) || failed "the released lock was not granted"
+echo "token $bob"
+[ "$bob" -gt "$alice" ] || failed "bob's token is not higher than alice's"
+
+passed "the lock outlived all three disks"
