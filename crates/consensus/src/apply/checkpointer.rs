@@ -7,6 +7,9 @@
 //! The interval is bounded for two reasons: a restart must replay the log from the last checkpoint, and rows are
 //! encoded while the state is locked.
 //!
+//! The store buffers small checkpoints until more follow, which can take arbitrarily long on a quiet node. The
+//! checkpointer therefore flushes the store within [`FLUSH_DELAY_MAX`] of a change.
+//!
 //! When many requests have random ids, their rows are expensive to write, so changes go to an in-memory backlog
 //! instead. See [`super::deferral`].
 
@@ -17,8 +20,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
-use leasehold_state_machine::StateMachine;
 use leasehold_state_machine::storage::{Checkpoint, SnapshotError, SnapshotFile};
+use leasehold_state_machine::{Changes, HEADER_KEY, StateMachine};
 use parking_lot::RwLockWriteGuard;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::task::JoinHandle;
@@ -37,9 +40,19 @@ const PAUSE_FACTOR: u32 = 19;
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Number of changed rows that ends the pause early.
 const PAUSE_CHANGED_ROWS_MAX: usize = 20_000;
+/// Maximum time from a change to the flush that makes it durable, unless checkpoints are deferred or further apart.
+const FLUSH_DELAY_MAX: Duration = Duration::from_secs(5);
 
 fn pause_duration(elapsed: Duration) -> Duration {
     (PAUSE_FACTOR * elapsed).min(PAUSE_MAX)
+}
+
+/// Returns whether `changes` insert or update a row other than the header. Every grant, renewal and release does.
+///
+/// An idle node only advances the log time in the header and deletes expired records. Flushing those changes would
+/// multiply its checkpoint writes.
+fn needs_flush(changes: &Changes) -> bool {
+    changes.rows.iter().any(|row| row.value.is_some() && row.key != HEADER_KEY)
 }
 
 fn lock_consistent_state(published: &PublishedState) -> io::Result<RwLockWriteGuard<'_, StateMachine>> {
@@ -64,6 +77,8 @@ pub(crate) struct Checkpointer {
     deferral_policy: Arc<DeferralPolicy>,
     deferred_checkpoints: AtomicU64,
     backlog_flushes: AtomicU64,
+    /// Whether changes for which [`needs_flush`] is true have been written since the last periodic flush.
+    is_flush_pending: AtomicBool,
     /// Whether [`Self::run`] has been called.
     is_running: AtomicBool,
 }
@@ -76,7 +91,8 @@ impl Checkpointer {
         thresholds: DeferralThresholds,
     ) -> Arc<Self> {
         let deferral_policy = Arc::new(DeferralPolicy::new(thresholds, published.clock.monotonic()));
-        let (poisoned, write_rate, deferred_checkpoints, backlog_flushes, is_running) = Default::default();
+        let (poisoned, write_rate, deferred_checkpoints, backlog_flushes, is_flush_pending, is_running) =
+            Default::default();
         Arc::new(Self {
             published,
             checkpoint,
@@ -86,6 +102,7 @@ impl Checkpointer {
             deferral_policy,
             deferred_checkpoints,
             backlog_flushes,
+            is_flush_pending,
             is_running,
         })
     }
@@ -104,6 +121,7 @@ impl Checkpointer {
         let this = Arc::clone(self);
         spawn(async move {
             let (mut written, mut pause_until) = (None, Duration::ZERO);
+            let mut flushed_at = None;
             while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {
                 match this.flush_backlog_if_due().await {
                     Ok(true) => written = None,
@@ -113,20 +131,47 @@ impl Checkpointer {
                 let applied = this.published.applied_index();
                 let started_at = this.published.clock.monotonic();
                 let has_many_changes = || this.published.state.read().changed_row_count() >= PAUSE_CHANGED_ROWS_MAX;
-                if written == Some(applied) || started_at < pause_until && !has_many_changes() {
-                    continue;
+                if written != Some(applied) && (started_at >= pause_until || has_many_changes()) {
+                    match this.checkpoint_now().await {
+                        Ok(()) => written = Some(applied),
+                        Err(error) => return on_fatal(format!("failed to write the checkpoint: {error}")),
+                    }
+                    if this.checkpoint.is_backlog_full() {
+                        this.snapshots.build_request.notify_one();
+                    }
+                    let end = this.published.clock.monotonic();
+                    pause_until = end + pause_duration(end.saturating_sub(started_at));
                 }
-                match this.checkpoint_now().await {
-                    Ok(()) => written = Some(applied),
-                    Err(error) => return on_fatal(format!("failed to write the checkpoint: {error}")),
+                if let Err(error) = this.flush_if_due(&mut flushed_at, interval).await {
+                    return on_fatal(format!("failed to write the checkpoint: {error}"));
                 }
-                if this.checkpoint.is_backlog_full() {
-                    this.snapshots.build_request.notify_one();
-                }
-                let end = this.published.clock.monotonic();
-                pause_until = end + pause_duration(end.saturating_sub(started_at));
             }
         })
+    }
+
+    /// Flushes pending changes, and records the time in `flushed_at`. Must be called every `interval`.
+    ///
+    /// Flushes are as far apart as [`FLUSH_DELAY_MAX`] allows, because their fsyncs compete with those of the log.
+    pub(super) async fn flush_if_due(&self, flushed_at: &mut Option<Duration>, interval: Duration) -> io::Result<()> {
+        let now = self.published.clock.monotonic();
+        // Allow one interval until the next call, and one for the writes.
+        let can_wait = flushed_at.is_some_and(|at| now + 2 * interval < at + FLUSH_DELAY_MAX);
+        if can_wait || !self.is_flush_pending.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let mut poisoned = self.lock_unless_poisoned().await?;
+        // A failed flush loses the buffered rows.
+        *poisoned = true;
+        self.flush().await?;
+        self.is_flush_pending.store(false, Ordering::Relaxed);
+        *flushed_at = Some(now);
+        *poisoned = false;
+        Ok(())
+    }
+
+    async fn flush(&self) -> io::Result<()> {
+        let checkpoint = self.checkpoint.clone();
+        spawn_blocking(move || checkpoint.flush()).await.map_err(io::Error::other)?.map_err(io::Error::other)
     }
 
     /// Bounds the changed rows in memory while openraft replays the log at startup, which precedes [`Self::run`].
@@ -151,25 +196,26 @@ impl Checkpointer {
         let started_at = self.published.clock.monotonic();
         let (published, checkpoint) = (Arc::clone(&self.published), self.checkpoint.clone());
         let deferral = Arc::clone(&self.deferral_policy);
-        let write = move || -> io::Result<usize> {
+        let write = move || -> io::Result<(usize, bool)> {
             failpoint!("checkpoint::take::before")?;
             // Sort the rows in a separate step, after the state lock is released.
             let taken = lock_consistent_state(&published)?.take_unsorted_changes();
             let changes = taken.into_changes();
             failpoint!("checkpoint::take::after")?;
-            let rows = changes.rows.len();
+            let (rows, should_flush) = (changes.rows.len(), needs_flush(&changes));
             if deferral.should_defer(changes.lone_request_row_count(), started_at) {
                 checkpoint.defer_write(changes);
             } else {
                 checkpoint.write(changes).map_err(io::Error::other)?;
             }
-            Ok(rows)
+            Ok((rows, should_flush))
         };
-        let rows = spawn_blocking(write).await.map_err(io::Error::other)??;
+        let (rows, should_flush) = spawn_blocking(write).await.map_err(io::Error::other)??;
         if self.checkpoint.has_backlog() {
             self.deferred_checkpoints.fetch_add(1, Ordering::Relaxed);
             failpoint!("checkpoint::defer::after")?;
         } else {
+            self.is_flush_pending.fetch_or(should_flush, Ordering::Relaxed);
             failpoint!("checkpoint::direct::after")?;
         }
         self.write_rate.record(rows, self.published.clock.monotonic().saturating_sub(started_at));
@@ -243,8 +289,7 @@ impl Checkpointer {
     /// Writes a final checkpoint and flushes it to disk.
     pub(crate) async fn write_final_checkpoint(&self) -> io::Result<()> {
         self.checkpoint_now().await?;
-        let checkpoint = self.checkpoint.clone();
-        spawn_blocking(move || checkpoint.flush()).await.map_err(io::Error::other)?.map_err(io::Error::other)
+        self.flush().await
     }
 
     pub(crate) fn deferral_stats(&self) -> DeferralStats {

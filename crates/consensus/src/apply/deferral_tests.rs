@@ -1,11 +1,11 @@
-//! Tests of checkpoints, snapshots and restarts on a node that applies many holds.
+//! Tests of checkpoints, snapshots and restarts on a quiet node, and on one that applies many holds.
 
 use std::path::Path;
 use std::sync::Arc;
 
 use leasehold_state_machine::{
-    Batch, BootstrapCluster, ClusterId, Command, EndHold, EntryId, LEVEL_MAX, LeaderStamp, Limits, LogTime, Operation,
-    REQUEST_RETENTION_MS, RequestId,
+    Acquire, Batch, BootstrapCluster, ClusterId, Command, EndHold, EntryId, HeldLock, Hold, LEVEL_MAX, LeaderStamp,
+    LeaseRequest, Limits, LockRequest, LogTime, Mode, Operation, Outcome, REQUEST_RETENTION_MS, Release, RequestId,
 };
 use openraft::storage::RaftSnapshotBuilder as _;
 use tempfile::TempDir;
@@ -61,13 +61,17 @@ impl DeferralFixture {
         node
     }
 
-    fn apply(&self, operations: impl IntoIterator<Item = Operation>) {
-        let command = Command::new;
-        let batch =
-            Batch { time: LogTime(0), stamped_by: LEADER, commands: operations.into_iter().map(command).collect() };
+    fn apply(&self, operations: impl IntoIterator<Item = Operation>) -> Vec<Outcome> {
+        self.apply_at(LogTime(0), operations)
+    }
+
+    fn apply_at(&self, time: LogTime, operations: impl IntoIterator<Item = Operation>) -> Vec<Outcome> {
+        let batch = Batch { time, stamped_by: LEADER, commands: operations.into_iter().map(Command::new).collect() };
         let mut state = self.published.state.write();
         let index = state.last_applied().map_or(1, |entry| entry.index + 1);
-        state.apply(EntryId { leader: LEADER, index }, &batch);
+        let outcomes = state.apply(EntryId { leader: LEADER, index }, &batch).outcomes;
+        self.published.set_applied_index(index);
+        outcomes
     }
 
     /// Adds ended requests whose counters are `step` apart.
@@ -87,11 +91,85 @@ impl DeferralFixture {
         self.checkpointer.checkpoint().header().unwrap().unwrap().state_hash
     }
 
+    /// Returns whether sled's file contains the current header row, which every checkpoint includes.
+    fn is_state_in_sled_file(&self, path: &Path) -> bool {
+        let (_, header) = self.published.state.write().to_rows().swap_remove(0);
+        let file = std::fs::read(path.join("checkpoint/db")).unwrap();
+        file.windows(header.len()).any(|bytes| bytes == header)
+    }
+
     async fn build_snapshot(&mut self) -> SnapshotFile {
         let file = self.applier.build_snapshot().await.unwrap().snapshot;
         assert_eq!(file.load().unwrap().state_hash(), self.state_hash());
         file
     }
+}
+
+fn acquire(name: &str, client: u64, lease: LeaseRequest) -> Acquire {
+    Acquire {
+        request: RequestId { client, counter: 1 },
+        attempt: 1,
+        namespace: "default".into(),
+        locks: vec![LockRequest { name: name.into(), mode: Mode::Exclusive }],
+        lease,
+        ..Acquire::default()
+    }
+}
+
+#[tokio::test]
+async fn grants_and_releases_on_quiet_node_reach_sled_within_five_seconds() {
+    let dir = TempDir::new().unwrap();
+    let node = DeferralFixture::bootstrap(dir.path()).await;
+    let stop = CancellationToken::new();
+    let task = node.checkpointer.run(Duration::from_millis(5), stop.clone(), |error| panic!("{error}"));
+    let apply_and_await_flush = async |operation| {
+        let outcome = node.apply([operation]).remove(0);
+        node.time.advance(Duration::from_secs(5));
+        let flushed = async {
+            while !node.is_state_in_sled_file(dir.path()) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(TEST_TIMEOUT, flushed).await.unwrap_or_else(|_| panic!("not in sled: {outcome:?}"));
+        outcome
+    };
+
+    let lock = acquire("lock", 1, LeaseRequest::Dedicated { ttl_ms: 60_000 });
+    let Outcome::Granted(granted) = apply_and_await_flush(Operation::Acquire(lock)).await else { panic!("no grant") };
+    let locks = vec![HeldLock { name: "lock".into(), token: granted.grants[0].token }];
+    let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: 0 };
+    apply_and_await_flush(Operation::Release(release)).await;
+
+    let hold = Hold { acquire: acquire("hold", 2, LeaseRequest::Hold { ttl_ms: 60_000 }), token: None };
+    let end = EndHold { request: hold.acquire.request, exit_status: 0 };
+    assert!(matches!(apply_and_await_flush(Operation::Hold(hold)).await, Outcome::Granted(_)));
+    apply_and_await_flush(Operation::EndHold(end)).await;
+    stop.cancel();
+    task.await.unwrap();
+}
+
+#[tokio::test]
+async fn idle_node_does_not_flush_and_busy_node_spaces_flushes() {
+    let dir = TempDir::new().unwrap();
+    let node = DeferralFixture::bootstrap(dir.path()).await;
+    let mut flushed_at = None;
+    let mut is_flushed_after = async |elapsed| {
+        node.checkpointer.checkpoint_now().await.unwrap();
+        node.time.advance(elapsed);
+        node.checkpointer.flush_if_due(&mut flushed_at, Duration::from_millis(300)).await.unwrap();
+        node.is_state_in_sled_file(dir.path())
+    };
+    node.apply([Operation::Acquire(acquire("lock", 1, LeaseRequest::Dedicated { ttl_ms: 3_600_000 }))]);
+    assert!(is_flushed_after(Duration::ZERO).await);
+    node.end_holds(2, 1, 1);
+    assert!(!is_flushed_after(Duration::from_secs(4)).await);
+    assert!(is_flushed_after(Duration::from_millis(600)).await);
+
+    node.apply_at(LogTime(1_000), []);
+    assert!(!is_flushed_after(Duration::from_secs(60)).await, "only the log time has changed");
+    node.apply_at(LogTime(600_000), []);
+    assert!(node.published.state.read().changed_row_count() > 0);
+    assert!(!is_flushed_after(Duration::from_secs(60)).await, "only expired records have been deleted");
 }
 
 #[test]
