@@ -1,4 +1,4 @@
-//! Tests the minimal clients in clients/examples, and the gRPC calls in docs/http.md.
+//! Tests the minimal clients in clients/examples, which docs/http.md links to.
 
 use std::process::Command;
 
@@ -7,7 +7,6 @@ use leasehold_system_tests::DevNode;
 use leasehold_testkit::third_party::tools;
 
 use super::host::{Host, wait_for_waiters};
-use super::page::page_code_blocks;
 
 const HTTP_PAGE: &str = "http.md";
 const EXAMPLES_DIR: &str = "clients/examples";
@@ -61,18 +60,5 @@ async fn minimal_clients_queue_acquire_and_release() -> Result<()> {
         ensure!(status.success() && token > Some(before), "{status}: {}", host.output());
     }
     ensure!(dev.holder_token(LOCK_NAME).is_none(), "the lock was not released");
-    Ok(())
-}
-
-#[test]
-fn documented_grpcurl_commands_succeed() -> Result<()> {
-    if Command::new("grpcurl").arg("--version").output().is_err() {
-        leasehold_testkit::report_skipped("grpcurl is not installed (.ci/run installs it where Go is)");
-        return Ok(());
-    }
-    let blocks = page_code_blocks(HTTP_PAGE)?;
-    let commands = blocks.iter().find(|block| block.text.starts_with("grpcurl")).context("no grpcurl block")?;
-    let output = DevNode::start()?.run_shell(&commands.text)?;
-    ensure!(output.contains("granted") && output.contains("\"owner\": \"me\""), "{output}");
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 mod cron;
 mod deploy;
-mod host;
+pub(crate) mod host;
 mod leader;
 mod metrics;
 mod migrations;
