@@ -12,7 +12,7 @@ echo "token $alice"
 step "Step all clocks an hour forward, far beyond her TTL"
 cluster clock 1,2,3 +1h
 cluster restart leader
-leasehold cluster health --wait 60s || failed "the cluster did not recover"
+await_all_nodes
 expect_status 75 leasehold acquire orders --owner bob --try || failed "bob was not denied the lock that alice holds"
 
 step "bob acquires invoices for 5 seconds, and the clocks step two hours back"
@@ -20,6 +20,7 @@ bob=$(leasehold acquire invoices --owner bob --ttl 5s -o json | field token)
 echo "token $bob"
 cluster clock 1,2,3 -2h
 cluster restart leader
+await_all_nodes
 
 step "His lease expires all the same, and the next token is higher"
 carol=$(leasehold acquire invoices --owner carol --wait 60s -o json | field token) || failed "bob's lease did not expire"

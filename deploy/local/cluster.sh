@@ -41,7 +41,8 @@ leader_wait_s=30
 
 say() { printf '%s\n' "$*" >&2; }
 fail() { say "cluster.sh: $1"; exit "${2:-1}"; }
-usage() { sed -n '/^# Environment/q; 2,$s/^# \{0,1\}//p' "${BASH_SOURCE[0]}" >&2; exit 64; }
+help() { sed -n '/^[^#]/q; 2,$s/^# \{0,1\}//p' "${BASH_SOURCE[0]}"; }
+usage() { help >&2; exit 64; }
 
 client_port() { echo $((first_port + 10 * ($1 - 1))); }
 peer_port() { echo $((first_port + 10 * ($1 - 1) + 1)); }
@@ -110,6 +111,7 @@ node_number() {
     node_count >/dev/null
     case $node in
         [Ll][Ee][Aa][Dd][Ee][Rr])
+            is_any_running || fail "no node is running; run: cluster.sh up"
             node=$(await_leader 10 "name a node by its number") || exit
             say "node $node is the leader"
             ;;
@@ -221,6 +223,23 @@ why_no_leader() {
     cluster_status --timeout 1s 2>&1 >/dev/null | sed -n '1s/^leasehold: //p'
 }
 
+is_any_running() {
+    local i
+    for ((i = 1; i <= $(node_count); i++)); do ! pid_of "$i" >/dev/null || return 0; done
+    return 1
+}
+
+# Reports the nodes that `kill`, `wipe` or `stop` has left out of service.
+print_missing_nodes() {
+    local i
+    for ((i = 1; i <= $(node_count); i++)); do
+        case $(state_of "$i") in
+            down) say "node $i is still down; run: cluster.sh restart $i" ;;
+            stopped*) say "node $i is still frozen; run: cluster.sh cont $i" ;;
+        esac
+    done
+}
+
 need_all_running() {
     local i
     for ((i = 1; i <= $(node_count); i++)); do
@@ -229,7 +248,7 @@ need_all_running() {
 }
 
 up() {
-    local count=${1:-} i named
+    local count=${1:-} i named remedy="see the logs in $dir"
     case $count in *[!0-9]*) usage ;; esac
     if [ -r "$dir/nodes" ]; then
         [ -z "$count" ] || [ "$count" -eq "$(node_count)" ] ||
@@ -247,8 +266,10 @@ up() {
     echo "$count" >"$dir/nodes"
     for ((i = 1; i <= count; i++)); do start_node "$i"; done
     say "waiting for the nodes to elect a leader"
-    named=$(await_leader "$leader_wait_s" "see the logs in $dir" need_all_running)
+    [ ! -s "$dir/faults" ] || remedy="run cluster.sh heal to end the faults, or $remedy"
+    named=$(await_leader "$leader_wait_s" "$remedy" need_all_running)
     say "$count nodes are running, node $named is the leader; data and logs are in $dir"
+    print_missing_nodes
     print_faults >&2
     print_variables
 }
@@ -259,6 +280,7 @@ down() {
     for ((i = 1; i <= $(node_count); i++)); do end_node "$i" & done
     wait
     say "all nodes are down; their data is in $dir"
+    [ ! -s "$dir/faults" ] || say "the network and clock faults stay in effect until: cluster.sh heal"
 }
 
 status() {
@@ -307,5 +329,6 @@ case $verb in
     delay) delay_links "$@" ;;
     clock) step_clocks "$@" ;;
     heal) heal "$@" ;;
+    help | -h | --help) help ;;
     *) usage ;;
 esac

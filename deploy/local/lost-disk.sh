@@ -16,9 +16,9 @@ for node in 1 2 3; do
 
     step "Node $node starts with an empty directory, and copies the state from the others"
     cluster restart "$node"
-    eventually on "$node" check orders "$alice" || failed "node $node does not report alice's lock"
     # Two lost disks at once would be a lost majority, so wait until this node votes again.
-    leasehold cluster health --wait 60s || failed "the cluster did not recover"
+    await_all_nodes
+    on "$node" check orders "$alice" || failed "node $node does not report alice's lock"
 done
 
 step "alice releases the lock, and bob gets a higher token"

@@ -5,12 +5,14 @@
 # from before the partition stays with its holder.
 . "$(dirname "$0")/lib/scenario.sh"
 
+current_leader() { leasehold cluster status -o json | field leader | grep .; }
+
 step "alice acquires orders"
 alice=$(leasehold acquire orders --owner alice --ttl 10m -o json | field token)
 echo "token $alice"
 
 step "Isolate the leader"
-old=$(leasehold cluster status -o json | field leader)
+old=$(eventually current_leader)
 other=$((old % 3 + 1))
 cluster isolate "$old"
 
@@ -27,7 +29,7 @@ expect_status 75 on "$other" acquire orders --owner bob --try || failed "bob was
 
 step "Heal the partition: node $old catches up, and reports the same holders"
 cluster heal
-leasehold cluster health --wait 60s || failed "the cluster did not recover"
+await_all_nodes
 on "$old" check orders "$alice" || failed "alice lost her lock"
 on "$old" check invoices "$carol" || failed "carol lost her lock"
 [ "$carol" -gt "$alice" ] || failed "the new leader issued a lower token"

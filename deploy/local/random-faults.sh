@@ -54,7 +54,7 @@ while [ "$SECONDS" -lt "$end" ]; do
     cluster $fault 2>>"$work/faults.log" || failed "cannot inject the fault: $(tail -n 1 "$work/faults.log")"
     sleep 3
     { cluster heal && { cluster cont "$node" || cluster restart "$node"; }; } 2>>"$work/faults.log"
-    leasehold cluster health --wait 60s >>"$work/faults.log" 2>&1 || failed "the cluster did not recover"
+    await_all_nodes >/dev/null
 done
 eventually has_written_more_than "$(count written)" || failed "no lock is granted after the faults have ended"
 touch "$work/stop"

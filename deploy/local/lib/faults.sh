@@ -180,17 +180,11 @@ step_clocks() {
 }
 
 heal() {
-    local node state had_clock_fault
+    local had_clock_fault
     [ $# -eq 0 ] || fail "heal ends all network and clock faults, and takes no node" 64
     had_clock_fault=$(faults | grep '^clock [0-9]* [0-9]' || true)
     rm -f "$dir/faults"
     apply_faults
     [ -z "$had_clock_fault" ] || say "fencing tokens that a clock has raised stay that high"
-    for ((node = 1; node <= $(node_count); node++)); do
-        state=$(state_of "$node")
-        case $state in
-            down) say "node $node is still down; run: cluster.sh restart $node" ;;
-            stopped*) say "node $node is still frozen; run: cluster.sh cont $node" ;;
-        esac
-    done
+    print_missing_nodes
 }

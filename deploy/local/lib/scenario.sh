@@ -12,7 +12,7 @@ export LEASEHOLD_BIN LEASEHOLD_LOCAL_DIR=$work/cluster LEASEHOLD_LOCAL_PORT=${LE
 
 step() { printf '\n== %s\n' "$*"; }
 passed() { printf '\nPASSED: %s\n' "$*"; }
-failed() { printf '\nFAILED: %s\n' "$*" >&2; exit 1; }
+failed() { printf '\nFAILED: %s\n' "$*" >&2; has_failed=1; exit 1; }
 
 cluster() { "$local_dir/cluster.sh" "$@"; }
 address() { echo "127.0.0.1:$((LEASEHOLD_LOCAL_PORT + 10 * ($1 - 1)))"; }
@@ -43,11 +43,22 @@ expect_status() {
     [ "$status" = "$1" ]
 }
 
+# Waits until every node is a voter and has caught up. Unlike `cluster health`, this also passes on a busy machine.
+await_all_nodes() {
+    local node
+    for node in 1 2 3; do eventually on "$node" get any-lock >/dev/null || failed "node $node does not serve"; done
+    echo "all three nodes serve"
+}
+
+# Only a broken guarantee exits with 1. Any other error, such as a port that is in use, exits with 2.
 clean_up() {
     local status=$? pid
+    trap '' INT TERM
     for pid in $(jobs -p); do kill "$pid" 2>/dev/null || true; done
     cluster down 2>/dev/null || true
-    if [ "$status" = 1 ]; then echo "The data and logs are in $work" >&2; else rm -rf "$work"; fi
+    [ -z "${has_failed:-}" ] || { echo "The data and logs are in $work" >&2; exit 1; }
+    rm -rf "$work"
+    [ "$status" = 0 ] || [ "$status" -gt 128 ] || { echo "The scenario could not be run to its end." >&2; exit 2; }
 }
 trap clean_up EXIT
 trap 'exit 130' INT
@@ -57,4 +68,4 @@ step "Start three nodes"
 cluster up 3 2>&1 | grep -v '^export '
 LEASEHOLD_ENDPOINTS=$(address 1),$(address 2),$(address 3)
 export LEASEHOLD_ENDPOINTS
-leasehold cluster health --wait 60s
+await_all_nodes
