@@ -1,8 +1,11 @@
 //! Runs the commands and programs in the manual and in `deploy` verbatim.
 
+mod cluster_faults;
+mod cluster_scenarios;
 mod cluster_script;
 mod curl_sessions;
 mod deploy;
+mod grpc_page;
 mod observe_page;
 mod readme;
 mod recipes;

@@ -10,6 +10,8 @@ use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_testkit::workspace_root;
 use serde_json::{Deserializer, Value};
 
+use crate::cluster_script::ClusterScript;
+
 /// Returns the code block that follows the line starting with `prefix`.
 fn code_block_after(prefix: &str) -> Result<String> {
     let read = |page| std::fs::read_to_string(workspace_root().join(page));
@@ -40,6 +42,27 @@ fn readme_cli_commands_succeed() -> Result<()> {
         command_count += 1;
     }
     ensure!(command_count >= 5, "only {command_count} commands were found");
+    Ok(())
+}
+
+#[test]
+fn readme_lock_from_grpcurl_survives_partition() -> Result<()> {
+    if Command::new("grpcurl").arg("--version").output().is_err() {
+        leasehold_testkit::report_skipped("grpcurl is not installed; the README's local cluster is not run");
+        return Ok(());
+    }
+    let script = ClusterScript::new()?;
+    let commands = code_block_after("Start a local cluster")?
+        .replace("$PWD/target/debug", &script.binary.parent().context("a directory")?.to_string_lossy())
+        .replace("127.0.0.1:7410", &script.client_address(2));
+    let mut shell = script.command("sh");
+    // Node 1 is the default endpoint.
+    shell.args(["-ec", &commands]).current_dir(workspace_root()).env("LEASEHOLD_ENDPOINTS", script.client_address(1));
+    let output = shell.output()?;
+    let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+    ensure!(output.status.success() && stderr.contains("is cut off from the others"), "{stdout}{stderr}");
+    let token = find_token(&stdout.replace('"', " "))?;
+    ensure!(stdout.matches(&token).count() == 2, "Hold and get should show the same token: {stdout}");
     Ok(())
 }
 

@@ -1,0 +1,180 @@
+//! Tests the network and clock faults of `deploy/local/cluster.sh`.
+
+use std::process::Output;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use leasehold_testkit::clock::Moment;
+use leasehold_testkit::cluster::leasehold_binary;
+use serde_json::Value;
+
+use crate::cluster_script::ClusterScript;
+
+const EXIT_USAGE: i32 = 64;
+const EXIT_UNAVAILABLE: i32 = 69;
+const CONDITION_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Runs the command line against `node` alone.
+fn run_on(script: &ClusterScript, node: u16, line: &str) -> Result<Output> {
+    let mut command = script.command(leasehold_binary()?);
+    command.args(line.split(' ')).args(["--endpoints", &script.client_address(node), "--discover", "false"]);
+    Ok(command.output()?)
+}
+
+fn json_from(script: &ClusterScript, node: u16, line: &str) -> Result<Value> {
+    let output = run_on(script, node, &format!("{line} --timeout 60s -o json"))?;
+    ensure!(output.status.success(), "{line} on node {node}: {output:?}");
+    Ok(serde_json::from_slice(&output.stdout)?)
+}
+
+/// Acquires a lock that may be shared with earlier calls, and returns its token.
+fn new_token(script: &ClusterScript, node: u16) -> Result<u64> {
+    Ok(json_from(script, node, "acquire probe --shared")?["token"].as_str().context("no token")?.parse()?)
+}
+
+fn ensure_cut_off(script: &ClusterScript, node: u16) -> Result<()> {
+    // Unlike a node that is still starting, this one responds to clients.
+    json_from(script, node, "cluster status")?;
+    let output = run_on(script, node, "acquire probe --shared --timeout 4s")?;
+    ensure!(output.status.code() == Some(EXIT_UNAVAILABLE), "node {node} is not cut off: {output:?}");
+    Ok(())
+}
+
+fn await_all_nodes(script: &ClusterScript) -> Result<()> {
+    (1..=3).try_for_each(|node| json_from(script, node, "get probe").map(drop))
+}
+
+fn wait_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
+    let start = Moment::now();
+    while !condition()? {
+        ensure!(start.elapsed() < CONDITION_TIMEOUT, "timed out waiting until {what}");
+    }
+    Ok(())
+}
+
+fn ensure_fails(script: &ClusterScript, line: &str, code: i32, message: &str) -> Result<()> {
+    let output = script.run(&line.split(' ').collect::<Vec<_>>())?;
+    let stderr = String::from_utf8(output.stderr)?;
+    ensure!(output.status.code() == Some(code) && stderr.contains(message), "{line}: {}: {stderr}", output.status);
+    Ok(())
+}
+
+#[test]
+fn isolation_outlasts_restart_and_wipe_until_heal() -> Result<()> {
+    let mut script = ClusterScript::new()?;
+    script.secret = Some(script.dir.path().join("secret"));
+    script.run_ok(&["up"])?;
+    await_all_nodes(&script)?;
+    script.run_ok(&["isolate", "2"])?;
+    ensure_cut_off(&script, 2)?;
+    for verbs in [&["restart"][..], &["wipe", "restart"]] {
+        verbs.iter().try_for_each(|verb| script.run_ok(&[verb, "2"]).map(drop))?;
+        new_token(&script, 1)?;
+        ensure_cut_off(&script, 2)?;
+    }
+    script.run_ok(&["down"])?;
+    script.run_ok(&["up"])?;
+    ensure_cut_off(&script, 2)?;
+    ensure!(script.run_ok(&["status"])?.contains("fault: node 2 is cut off from the others\n"));
+    script.run_ok(&["heal"])?;
+    new_token(&script, 2)?;
+    ensure!(!script.run_ok(&["status"])?.contains("fault:"));
+    Ok(())
+}
+
+/// With `LEASEHOLD_OLD_BIN`, this uses a real release that lacks `--test-links`.
+#[test]
+fn directory_of_older_binary_can_be_partitioned_once_its_nodes_are_restarted() -> Result<()> {
+    let mut script = ClusterScript::new()?;
+    script.binary = std::env::var_os("LEASEHOLD_OLD_BIN").map_or(script.binary.clone(), Into::into);
+    script.wrap_binary(r#"case "$*" in *--test-links*) exit 64 ;; esac"#)?;
+    script.run_ok(&["up"])?;
+    let before = new_token(&script, 1)?;
+    ensure_fails(&script, "isolate 1", 1, "is too old for network and clock faults")?;
+    let old = std::mem::replace(&mut script.binary, leasehold_binary()?.to_owned());
+    for node in ["1", "2", "3"] {
+        ensure_fails(&script, "isolate 1", 1, &format!("run: cluster.sh restart {node}"))?;
+        script.run_ok(&["restart", node])?;
+    }
+    await_all_nodes(&script)?;
+    script.run_ok(&["isolate", "1"])?;
+    ensure_cut_off(&script, 1)?;
+    ensure!(new_token(&script, 2)? > before);
+    script.binary = old;
+    ensure_fails(&script, "restart 1", 1, "run cluster.sh heal first")
+}
+
+#[test]
+fn cut_affects_one_link_and_isolated_group_stays_connected() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up"])?;
+    await_all_nodes(&script)?;
+    // Node 3 is in every majority now.
+    script.run_ok(&["cut", "2", "1"])?;
+    new_token(&script, 3)?;
+    script.run_ok(&["stop", "3"])?;
+    let output = run_on(&script, 1, "acquire probe --shared --timeout 4s")?;
+    ensure!(output.status.code() == Some(EXIT_UNAVAILABLE), "nodes 1 and 2 are connected: {output:?}");
+    for arguments in [&["cont", "3"][..], &["heal"], &["isolate", "1,2"]] {
+        script.run_ok(arguments)?;
+    }
+    new_token(&script, 1)?;
+    ensure_cut_off(&script, 3)
+}
+
+#[test]
+fn delay_shows_in_round_trips_and_clock_raises_tokens_for_good() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up"])?;
+    await_all_nodes(&script)?;
+    script.run_ok(&["delay", "2", "200ms"])?;
+    wait_until("node 2 reports a round trip of twice the delay", || {
+        let status = json_from(&script, 1, "cluster status")?;
+        let mut trips = status["nodes"][1]["round_trips"].as_array().into_iter().flatten();
+        Ok(trips.any(|trip| trip["micros"].as_u64() >= Some(400_000)))
+    })?;
+    script.run_ok(&["heal"])?;
+    // Tokens count 2^20 for each second.
+    let raised = new_token(&script, 1)? + (86_400 << 20) / 2;
+    script.run_ok(&["clock", "1,2,3", "+1d"])?;
+    wait_until("the tokens follow the clocks", || Ok(new_token(&script, 1)? > raised))?;
+    script.run_ok(&["heal"])?;
+    ensure!(new_token(&script, 1)? > raised);
+    Ok(())
+}
+
+#[test]
+fn fault_arguments_are_understood_or_rejected_with_a_remedy() -> Result<()> {
+    let script = ClusterScript::new()?;
+    ensure_fails(&script, "heal", 1, "run: cluster.sh up")?;
+    script.run_ok(&["up"])?;
+    script.run_ok(&["down"])?;
+    for (line, message) in [
+        ("isolate", "needs a node"),
+        ("isolate 4", "the nodes are 1 to 3"),
+        ("isolate 1,two", "'two' is not a node"),
+        ("isolate 1,2,3", "names every node"),
+        ("cut 1", "two different nodes"),
+        ("cut 2 2", "two different nodes"),
+        ("delay 1", "needs a node and a duration"),
+        ("delay 1 200", "'200' is not a duration"),
+        ("delay 1 -5ms", "'-5ms' is not a duration"),
+        ("clock 1 +500ms", "use whole seconds"),
+        ("clock 1 +4000d", "use a smaller step"),
+        ("heal 1", "takes no node"),
+    ] {
+        ensure_fails(&script, line, EXIT_USAGE, message)?;
+    }
+    let lines = "isolate 1 02;cut 3,1;cut 1 3;delay 1,2 1s;delay 1 0;delay 2 0.25 S;clock 3 1h30m;clock 3 -2h";
+    lines.split(';').try_for_each(|line| script.run_ok(&line.split(' ').collect::<Vec<_>>()).map(drop))?;
+    let status = String::from_utf8(script.run(&["status"])?.stdout)?;
+    let faults: Vec<_> = status.lines().filter_map(|line| line.strip_prefix("fault: ")).collect();
+    let expected = [
+        "nodes 1,2 are cut off from the others",
+        "the link between nodes 1 and 3 is cut",
+        "the links of node 2 are delayed by 250ms",
+        "the clock of node 3 is 30m behind",
+    ];
+    ensure!(faults == expected, "{status}");
+    Ok(())
+}
