@@ -31,6 +31,7 @@ secret:
   existingSecret: ""
   existingSecretKey: secret
 # A new cluster requires access tokens from the start, also if it forms because all volumes were lost. Needs TLS.
+# It still admits the secret, and the Redis passwords and Dapr tokens in `config`.
 # This does not change an existing cluster: run `leasehold access require on` for that.
 requireTokens: false
 # Plaintext connections when a secret is set: `allow` or `deny`. Default: see docs/reference/settings.md.
@@ -64,6 +65,7 @@ backup:
   enabled: false
   schedule: "17 3 * * *"
   # The volume claim for the files. To restore from it, all pods mount it, so it needs the access mode ReadWriteMany.
+  # Do not give it the `app` label of the pods: a restore deletes the claims with that label.
   existingClaim: ""
 
 # Restores the cluster from a backup if all volumes are empty. This does not change an existing cluster.
@@ -71,6 +73,9 @@ restore:
   # The name of a file in backup.existingClaim, or of a key in restore.existingSecret.
   file: ""
   existingSecret: ""
+  # Restores a copy that never contacts or replaces the original cluster. Install it in another namespace.
+  # It cannot be combined with backup.enabled, service.annotations, or a service.type other than ClusterIP.
+  rehearsal: false
 
 service:
   type: ClusterIP

@@ -41,6 +41,20 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{ include "leasehold.fullname" . | trunc 45 | trimSuffix "-" }}-backup
 {{- end }}
 
+{{/*
+Rejects the values with which a rehearsal could affect the original. Omitting their objects instead would remove the
+original's backup job and load balancer if restore.rehearsal were set on the wrong release.
+*/}}
+{{- define "leasehold.check-rehearsal" -}}
+{{- if not .Values.restore.file }}
+{{- fail "restore.rehearsal needs restore.file: the backup to restore" }}
+{{- else if (.Values.backup | default dict).enabled }}
+{{- fail "restore.rehearsal conflicts with backup.enabled: on shared storage, the rehearsal's backups would overwrite the original's. Rehearse in another namespace, with backup.enabled=false" }}
+{{- else if or .Values.service.annotations (ne .Values.service.type "ClusterIP") }}
+{{- fail "restore.rehearsal conflicts with service.type and service.annotations: the rehearsal could take over the original's address. Rehearse in another namespace, without these values" }}
+{{- end }}
+{{- end }}
+
 {{/* The rest is shared by the nodes and the backup job. */}}
 {{- define "leasehold.pod-settings" -}}
 {{- $assigned_ids := ternary .Values.platformAssignsIds "auto" (hasKey .Values "platformAssignsIds") }}

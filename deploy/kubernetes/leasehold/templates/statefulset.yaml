@@ -6,6 +6,7 @@
 {{- /* `helm upgrade --reuse-values` does not apply the defaults of values that are newer than the release. */}}
 {{- $quorum_wait := ternary .Values.quorumWaitSeconds 3600 (hasKey .Values "quorumWaitSeconds") | int }}
 {{- $restore := .Values.restore | default dict }}
+{{- if $restore.rehearsal }}{{ include "leasehold.check-rehearsal" . }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -83,7 +84,7 @@ spec:
         - --bootstrap-require-tokens
         {{- end }}
         {{- if $restore.file }}
-        - {{ printf "--bootstrap-from=/backups/%s" $restore.file | quote }}
+        - {{ printf "--%s=/backups/%s" ($restore.rehearsal | default false | ternary "rehearse-from" "bootstrap-from") $restore.file | quote }}
         {{- else if $restore.existingSecret }}
         {{- fail "restore.existingSecret needs restore.file: the key of the backup in that Secret. After a restore, clear both" }}
         {{- end }}
