@@ -46,6 +46,9 @@ const NEMESIS_SLICE_COUNT: usize = 100;
 const NEMESIS_RUNS_PER_SLICE: usize = 4;
 const MOVE_SEQUENCE_COUNT: usize = 300;
 const SEQUENCES_PER_SLICE: usize = 50;
+/// With the ignored tests of `manual`, these slices fit into one scheduled run.
+const PROCEDURE_SEQUENCE_COUNT: usize = 40;
+const PROCEDURE_SEQUENCES_PER_SLICE: usize = 5;
 const PATCHES_PER_SLICE: usize = 2;
 /// The most slices of one tier that a scheduled run executes.
 const SLICES_PER_RUN: usize = 10;
@@ -75,7 +78,7 @@ pub fn long_tiers(seed: usize) -> Result<Vec<LongTier>> {
         ignored_tests_tier("sim-cases", "sim", ""),
         // Each test keeps two cores busy. Side by side, they exceed the libraries' own timeouts.
         ignored_tests_tier("libraries", "interop", "--test-threads 1"),
-        ignored_tests_tier("runbooks", "manual", ""),
+        runbooks_tier(seed),
         moves_tier(seed),
         zoo_tier(seed)?,
         fence_tier(),
@@ -229,6 +232,16 @@ fn sim_faults_tier() -> LongTier {
     LongTier { name: "sim-faults", slices: vec![new_slice("sim-faults", "all", steps)] }
 }
 
+fn runbooks_tier(first_seed: usize) -> LongTier {
+    let mut tier = ignored_tests_tier("runbooks", "manual", "");
+    let first_seeds = (first_seed..first_seed + PROCEDURE_SEQUENCE_COUNT).step_by(PROCEDURE_SEQUENCES_PER_SLICE);
+    tier.slices.extend(first_seeds.map(|first| {
+        let script = format!("deploy/procedures --seed {first} --sequences {PROCEDURE_SEQUENCES_PER_SLICE}");
+        script_slice("runbooks", &format!("seed-{first}"), "dev", &script)
+    }));
+    tier
+}
+
 fn moves_tier(first_seed: usize) -> LongTier {
     let slices = (first_seed..first_seed + MOVE_SEQUENCE_COUNT).step_by(SEQUENCES_PER_SLICE).map(|first| {
         let seeds = format!("--config env.LEASEHOLD_MOVE_SEEDS='{first}..{}'", first + SEQUENCES_PER_SLICE);
@@ -340,9 +353,10 @@ mod tests {
         let mut seen = BTreeSet::new();
         for number in 1..=50 {
             let mut tiers = long_tiers(first_seed(number)).unwrap();
-            tiers.retain(|tier| ["simulation", "nemesis", "moves", "zoo"].contains(&tier.name));
-            assert_eq!(tiers.len(), 4);
-            for slice in tiers.iter().flat_map(|tier| tier.slices_for_run(number)) {
+            tiers.retain(|tier| ["simulation", "nemesis", "runbooks", "moves", "zoo"].contains(&tier.name));
+            assert_eq!(tiers.len(), 5);
+            let slices = tiers.iter().flat_map(|tier| tier.slices_for_run(number));
+            for slice in slices.filter(|slice| slice.name != "runbooks/all") {
                 assert!(seen.insert(format!("{:?}", slice.steps)), "run {number} repeats {}", slice.name);
             }
         }
