@@ -7,7 +7,7 @@
 //! 2. Once it has nearly caught up, a single membership change promotes it and removes the old member with the same
 //!    node number.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,8 +18,9 @@ use openraft::ChangeMembers;
 
 use crate::apply::published::PublishedState;
 use crate::cluster::changes::{DEAD_MEMBER_TIMEOUT, MembershipChanger, is_joint, promotion_change};
+use crate::cluster::size_limit::{SharedClusterSize, SizeLimit};
 use crate::storage::identity::IdentityFile;
-use crate::transport::Transport;
+use crate::transport::{Transport, is_from_member};
 use crate::types::{Member, Membership, NodeNumber, RaftId, voter_members};
 
 /// A learner is promoted to voter once it lags by at most this many entries.
@@ -59,6 +60,40 @@ pub(crate) struct Admission {
     pub(crate) published: Arc<PublishedState>,
     pub(crate) identity: Arc<IdentityFile>,
     pub(crate) transport: Arc<Transport>,
+    pub(crate) cluster_size: SharedClusterSize,
+}
+
+/// The settings of a voter that decide whether a node may be added.
+#[derive(Debug)]
+struct VoterSettings {
+    number: NodeNumber,
+    peer_address: String,
+    /// The node numbers in the `--peers` that the voter was started with.
+    listed: Vec<NodeNumber>,
+    cluster_size: Option<NodeNumber>,
+}
+
+impl VoterSettings {
+    /// Returns an error with advice for the operator if this voter objects to the new node.
+    fn check_new_node(&self, number: NodeNumber, address: &str) -> Result<(), String> {
+        let voter = self.number;
+        // Any other peer, even a removed one, keeps the voter from bootstrapping by itself.
+        if self.listed.iter().all(|node| *node == voter) {
+            return Err(format!(
+                "node {voter} lists no other node in --peers, and would bootstrap a second cluster if it lost its data: \
+                 add {number}={address} to its --peers and restart it"
+            ));
+        }
+        if let Some(size) = self.cluster_size
+            && (SizeLimit { size, reader_address: &self.peer_address }).excludes(number, address)
+        {
+            return Err(format!(
+                "node {voter} reads {size} in its cluster-size-file, and would remove node {number} at its next stop: \
+                 raise that number, or on Kubernetes wait up to two minutes for the ConfigMap to reach all pods"
+            ));
+        }
+        Ok(())
+    }
 }
 
 /// The leader's view of the member that a candidate would replace.
@@ -214,31 +249,37 @@ impl Admission {
         Ok(())
     }
 
-    /// Rejects a new node while any voter lists no other cluster node in its `--peers`. That voter would bootstrap a
-    /// second cluster if it lost its data directory.
+    /// Rejects a new node while any voter is unreachable or objects to it.
     async fn check_can_add_node(&self, candidate: &JoinCandidate, membership: &Membership) -> Result<(), String> {
-        let (number, address) = (candidate.id.number(), &candidate.member.peer_address);
-        let nodes: BTreeSet<NodeNumber> = membership.voter_ids().map(RaftId::number).chain([number]).collect();
         for (id, member) in voter_members(membership) {
-            let voter = id.number();
-            let listed = if id == self.changer.own_id() {
-                self.transport.address_book.configured_nodes()
-            } else {
-                let response = self.transport.identify(&self.transport.address_book.address(id, member)).await;
-                let response = response.map_err(|_| {
-                    format!(
-                        "node {voter} is unreachable: start it before you add a node. If it is gone for good, run \
-                         `leasehold cluster remove {voter}`, and this node joins in its place"
-                    )
-                })?;
-                if response.membership_at.is_none() {
-                    return Err(format!("node {voter} runs an older build: upgrade it before you add a node"));
-                }
-                response.listed
-            };
-            check_voter_peer_list(voter, &listed, &nodes, &format!("{number}={address}"))?;
+            let settings = self.query_settings(id, member).await?;
+            settings.check_new_node(candidate.id.number(), &candidate.member.peer_address)?;
         }
         Ok(())
+    }
+
+    async fn query_settings(&self, id: RaftId, member: &Member) -> Result<VoterSettings, String> {
+        let (number, book) = (id.number(), &self.transport.address_book);
+        if id == self.changer.own_id() {
+            let (peer_address, cluster_size) = (book.own_address.clone(), *self.cluster_size.lock());
+            return Ok(VoterSettings { number, peer_address, listed: book.configured_nodes(), cluster_size });
+        }
+        let address = book.address(id, member);
+        let response = self.transport.identify(&address).await.ok();
+        let Some(response) = response.filter(|response| is_from_member(response, id, member)) else {
+            book.mark_suspect(id);
+            return Err(format!(
+                "node {number} is unreachable: start it before you add a node. If it is gone for good, run \
+                 `leasehold cluster remove {number}`, and this node joins in its place"
+            ));
+        };
+        if response.membership_at.is_none() {
+            return Err(format!("node {number} runs an older build: upgrade it before you add a node"));
+        }
+        // The voter derives its DNS domain from its own name for itself, which may differ from the leader's.
+        let own_entry = response.members.into_iter().find(|entry| entry.node_id == id.0);
+        let peer_address = own_entry.map_or(address, |entry| entry.peer_address);
+        Ok(VoterSettings { number, peer_address, listed: response.listed, cluster_size: response.cluster_size })
     }
 }
 
@@ -246,22 +287,6 @@ impl Admission {
 /// form a quorum.
 fn has_caught_up(matched: u64, last: u64) -> bool {
     matched > 0 && matched + PROMOTION_LAG_ENTRIES_MAX >= last
-}
-
-/// Returns an error if `listed` contains no cluster node other than `voter`.
-fn check_voter_peer_list(
-    voter: NodeNumber,
-    listed: &[NodeNumber],
-    nodes: &BTreeSet<NodeNumber>,
-    new_peer: &str,
-) -> Result<(), String> {
-    if listed.iter().any(|node| *node != voter && nodes.contains(node)) {
-        return Ok(());
-    }
-    Err(format!(
-        "node {voter} lists no other node in --peers, and would bootstrap a second cluster if it lost its data: add \
-         {new_peer} to its --peers and restart it"
-    ))
 }
 
 #[cfg(test)]
@@ -297,11 +322,29 @@ mod tests {
     }
 
     #[test]
-    fn adding_node_is_rejected_if_voter_lists_no_other_member() {
-        let nodes = BTreeSet::from([1, 2]);
-        let check = |listed: &[u64]| check_voter_peer_list(1, listed, &nodes, "2=10.0.0.2:7401");
+    fn new_node_is_rejected_only_if_voter_lists_nobody_but_itself() {
+        let check = |listed: &[u64]| {
+            let peer_address = "10.0.0.1:7401".to_owned();
+            let voter = VoterSettings { number: 1, peer_address, listed: listed.to_vec(), cluster_size: None };
+            voter.check_new_node(2, "10.0.0.2:7401")
+        };
         assert!(check(&[1]).unwrap_err().contains("add 2=10.0.0.2:7401 to its --peers"));
-        assert!(check(&[1, 7]).is_err(), "node 7 is a foreign node");
-        assert_eq!(check(&[1, 2]), Ok(()));
+        assert_eq!((check(&[1, 2]), check(&[1, 7])), (Ok(()), Ok(())));
+    }
+
+    #[test]
+    fn new_node_is_rejected_above_the_size_of_a_voter_in_its_domain() {
+        for (voter_address, cluster_size, address, is_admitted) in [
+            ("pod-0.nodes.svc:7401", Some(3), "pod-3.nodes.svc:7401", false),
+            ("pod-0.nodes.svc:7401", Some(4), "pod-3.nodes.svc:7401", true),
+            ("pod-0.nodes.svc:7401", None, "pod-3.nodes.svc:7401", true),
+            ("pod-0.nodes.svc:7401", Some(3), "vm.example.org:7401", true),
+            ("pod-0.nodes.svc:7401", Some(3), "10.0.0.4:7401", true),
+            ("10.0.0.1:7401", Some(3), "10.0.0.4:7401", false),
+        ] {
+            let peer_address = voter_address.to_owned();
+            let voter = VoterSettings { number: 1, peer_address, listed: vec![1, 2, 3], cluster_size };
+            assert_eq!(voter.check_new_node(4, address).is_ok(), is_admitted, "{voter:?}, {address}");
+        }
     }
 }

@@ -92,7 +92,7 @@ pub(super) fn reason_to_delay_join(
         (false, true) => Some(format!("{summary}, which has no leader, and the others are new. {CHECK_NODES_ADVICE}")),
         (false, false) => Some(format!(
             "{summary}, and the others may belong to a different cluster (unreachable: {}). Start the unreachable \
-             nodes, or remove those that no longer exist from --peers. {CHECK_NODES_ADVICE}",
+             nodes, or remove those that no longer exist from --peers and restart this node. {CHECK_NODES_ADVICE}",
             unreachable.join("; ")
         )),
     }

@@ -104,7 +104,7 @@ impl Prober {
     }
 
     async fn identify(&self, mut client: Client) -> Option<pb::IdentifyResponse> {
-        let request = self.transport.new_request(pb::IdentifyRequest {});
+        let request = self.transport.new_request(pb::IdentifyRequest::default());
         Some(tokio::time::timeout(PROBE_TIMEOUT, client.identify(request)).await.ok()?.ok()?.into_inner())
     }
 

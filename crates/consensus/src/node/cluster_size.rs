@@ -3,18 +3,20 @@
 //! An orchestrator that scales down only stops processes, and their nodes would stay voters. Every remaining node
 //! requests the removal, because the leader may be among those that stop. The file may be outdated after a scale-up,
 //! so a running node is removed only if it is waiting to stop and the quorum needs it. A node in another DNS domain
-//! is not the orchestrator's, and is never removed.
+//! is not the orchestrator's, and is never removed. Each node also reports its size to the leader, which admits no new
+//! node that an outdated file would remove.
 
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_platform::net::host_of;
 use leasehold_platform::settings;
+use parking_lot::Mutex;
 
 use super::Node;
 use super::status::NodeState;
-use crate::cluster::bootstrap::is_hostname;
 use crate::cluster::remove::read_stop_queue;
+use crate::cluster::size_limit::{SharedClusterSize, SizeLimit};
 use crate::raft::membership;
 use crate::types::NodeNumber;
 use crate::types::audit::AUDIT_TARGET;
@@ -28,6 +30,12 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn read_cluster_size(path: &Path) -> Result<NodeNumber, String> {
     let size = settings::trim_quotes_and_whitespace(&settings::read_text(path)?).parse().ok();
     size.filter(|size| *size > 0).ok_or_else(|| "must contain only the number of nodes, such as 3".to_owned())
+}
+
+/// Reads the size before the node responds to its peers. A restarted voter would otherwise briefly report none, and let
+/// any node join.
+pub(super) fn initial_cluster_size(path: Option<&Path>) -> SharedClusterSize {
+    Arc::new(Mutex::new(path.and_then(|path| read_cluster_size(path).ok())))
 }
 
 impl Node {
@@ -51,6 +59,7 @@ impl Node {
     async fn follow_cluster_size(&self, path: &Path) -> Result<(), String> {
         let owned = path.to_owned();
         let size = spawn_blocking(move || read_cluster_size(&owned)).await.map_err(|error| error.to_string())?;
+        *self.instance.cluster_size.lock() = size.as_ref().ok().copied();
         let size = size.map_err(|problem| format!("{} {problem}", settings::display_path(path)))?;
         while let Some(node) = self.find_surplus_node(size).await {
             let removed = self.remove(node, false, deadline_after(REMOVAL_TIMEOUT)).await;
@@ -73,27 +82,30 @@ impl Node {
     }
 }
 
-/// Returns `None` for an IP address.
-fn domain_of(address: &str) -> Option<&str> {
-    is_hostname(address).then(|| host_of(address).split_once('.').map_or("", |(_, domain)| domain))
-}
-
-/// A waiting node that the quorum can spare gets an approval and stops. Removing another one at that moment could leave
-/// no quorum.
+/// Returns the next node above `size` to remove: one that is down, or else one that cannot stop until it is removed.
 fn select_surplus_node(
     members: &[NodeState],
     own_address: &str,
     size: NodeNumber,
     stopping: &[NodeNumber],
 ) -> Option<NodeNumber> {
-    let is_down = |node: &&NodeState| {
-        let mut reports = members.iter().filter_map(|other| other.progress.as_ref());
-        !node.is_up && reports.all(|report| !report.reachable_peers.contains(&node.raft_id))
-    };
-    let surplus =
-        || members.iter().filter(|node| node.id > size && domain_of(&node.peer_address) == domain_of(own_address));
-    let waiting = || surplus().find(|node| stopping.contains(&node.id) && node.failures_tolerated_after_stop.is_none());
-    surplus().find(is_down).or_else(waiting).map(|node| node.id)
+    let limit = SizeLimit { size, reader_address: own_address };
+    let surplus: Vec<&NodeState> = members.iter().filter(|node| limit.excludes(node.id, &node.peer_address)).collect();
+    let down = surplus.iter().find(|node| is_down_for_all_members(node, members));
+    let blocked = surplus.iter().find(|node| is_stop_blocked_by_quorum(node, stopping));
+    down.or(blocked).map(|node| node.id)
+}
+
+/// A node that any member still reaches is running, and only its link to this node has failed.
+fn is_down_for_all_members(node: &NodeState, members: &[NodeState]) -> bool {
+    let mut reports = members.iter().filter_map(|member| member.progress.as_ref());
+    !node.is_up && reports.all(|report| !report.reachable_peers.contains(&node.raft_id))
+}
+
+/// Returns whether the node is waiting to stop, and the quorum cannot spare it. A node that the quorum can spare gets an
+/// approval and stops by itself. Removing another one at that moment could leave no quorum.
+fn is_stop_blocked_by_quorum(node: &NodeState, stopping: &[NodeNumber]) -> bool {
+    stopping.contains(&node.id) && node.failures_tolerated_after_stop.is_none()
 }
 
 #[cfg(test)]

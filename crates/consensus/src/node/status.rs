@@ -1,12 +1,14 @@
 //! The status that a node reports about itself and its cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, LEVEL_MIN, LogTime};
 
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::join::percent_applied;
+use crate::cluster::stale_peers::stale_peers_warning;
 use crate::integrity::divergence::PeerAgreement;
 use crate::raft::progress::Progress;
 use crate::storage::remedy::CHECK_NODES_ADVICE;
@@ -80,6 +82,10 @@ pub struct NodeState {
     /// How many failures the other nodes would tolerate if this one stopped. `None` if that would end service.
     pub failures_tolerated_after_stop: Option<u32>,
     pub(crate) progress: Option<Progress>,
+    /// The node numbers in the `--peers` that the node was started with. Empty if not reported.
+    pub(crate) listed: Vec<NodeNumber>,
+    /// The nodes that have reported to this one that they are waiting to join.
+    pub(crate) waiting: Vec<pb::WaitingNode>,
 }
 
 /// Whether a node is ready to serve requests.
@@ -117,9 +123,40 @@ pub(crate) fn operator_advice(
     let foreign_nodes = foreign_nodes
         .map(|description| format!("{description}: see \"Nodes of different clusters\" in docs/runbook.md"));
     let (clock_skew, priorities) = (clock_skew_advice(members), suspended_priorities_advice(members));
-    let all = [even_voter_count_advice(members), plaintext, foreign_nodes, clock_skew, priorities];
+    let all = [
+        even_voter_count_advice(members),
+        stale_peers_advice(members),
+        plaintext,
+        foreign_nodes,
+        clock_skew,
+        priorities,
+    ];
     let items: Vec<String> = all.into_iter().flatten().collect();
     (!items.is_empty()).then(|| items.join("; "))
+}
+
+/// Puts the nodes that are waiting to join, with their reasons, before the other advice.
+pub(crate) fn with_waiting_nodes(members: &[NodeState], advice: Option<String>) -> Option<String> {
+    // A report outlasts the join by a few seconds.
+    let has_joined = |report: &pb::WaitingNode| {
+        let mut running_voters = members.iter().filter(|node| node.is_voter && node.is_up);
+        running_voters.any(|node| node.id == report.node && node.peer_address == report.peer_address)
+    };
+    let reports = members.iter().flat_map(|node| &node.waiting).filter(|report| !has_joined(report));
+    let reasons: BTreeMap<_, _> = reports.map(|report| ((report.node, &report.peer_address), &report.reason)).collect();
+    let waiting = reasons
+        .into_iter()
+        .map(|((node, address), reason)| format!("node {node} at {address} is waiting to join, and reports: {reason}"));
+    let items: Vec<String> = waiting.chain(advice).collect();
+    (!items.is_empty()).then(|| items.join("; "))
+}
+
+fn stale_peers_advice(members: &[NodeState]) -> Option<String> {
+    let numbers: BTreeSet<NodeNumber> = members.iter().map(|node| node.id).collect();
+    let voters = members.iter().filter(|node| node.is_voter);
+    let warnings: Vec<String> =
+        voters.filter_map(|node| stale_peers_warning(node.id, &node.listed, &numbers)).collect();
+    (!warnings.is_empty()).then(|| warnings.join("; "))
 }
 
 fn clock_skew_advice(members: &[NodeState]) -> Option<String> {
@@ -243,6 +280,8 @@ async fn query_member(transport: &Transport, id: RaftId, member: Member) -> Node
         encryption: response.encryption,
         secrets: response.secrets,
         progress: response.progress.map(Progress::from),
+        listed: response.listed,
+        waiting: response.waiting,
         ..state
     }
 }
@@ -303,6 +342,23 @@ mod tests {
         let message = operator_advice(&nodes, true, None).unwrap();
         assert!(message.contains("accept plaintext (IDs: 2)") && message.contains("--plaintext deny"), "{message}");
         assert_eq!(operator_advice(&nodes[..1], true, None), None);
+    }
+
+    #[test]
+    fn waiting_node_is_reported_once_and_only_until_it_is_a_running_voter() {
+        let report = pb::WaitingNode { node: 3, peer_address: "c:1".to_owned(), reason: "why".to_owned() };
+        let witness = |id| NodeState { waiting: vec![report.clone()], ..test_node(id, true) };
+        for (address, is_up, is_voter, is_shown) in [
+            ("c:1", true, true, false),
+            ("c:1", false, true, true),
+            ("c:1", true, false, true),
+            ("d:1", true, true, true),
+        ] {
+            let third = NodeState { peer_address: address.to_owned(), is_voter, ..test_node(3, is_up) };
+            let advice = with_waiting_nodes(&[witness(1), witness(2), third], None);
+            let expected = is_shown.then_some("node 3 at c:1 is waiting to join, and reports: why");
+            assert_eq!(advice.as_deref(), expected, "{address}, up: {is_up}, voter: {is_voter}");
+        }
     }
 
     #[test]

@@ -25,7 +25,7 @@ struct FakePeer {
 impl FakePeer {
     async fn dial(cluster: &Cluster, id: u64) -> Self {
         let mut client = PeerClient::connect(format!("http://{}", cluster.peers[&id])).await.unwrap();
-        let target_identity = client.identify(IdentifyRequest {}).await.unwrap().into_inner();
+        let target_identity = client.identify(IdentifyRequest::default()).await.unwrap().into_inner();
         Self { client, target_identity }
     }
 
