@@ -26,6 +26,20 @@ groups:
           summary: 'Prometheus finds no node of {{ or $labels.cluster "any Leasehold cluster" }}'
           action: "Check `kubectl get pods` and the scrape configuration. Silence this if the cluster was removed."
           runbook: docs/runbook.md#missing-nodes
+      - alert: LeaseholdClusterLost
+        # The cluster is new since yesterday and was not restored, and another one had its label in the last week.
+        # The check of its age keeps the original cluster from firing if its disks come back.
+        expr: |
+          (
+            max by (cluster, cluster_id) (leasehold_cluster_info{restored="false"})
+              unless on (cluster, cluster_id) last_over_time(leasehold_cluster_info[1w] offset 1d)
+          ) and on (cluster)
+            count by (cluster) (count by (cluster, cluster_id) (last_over_time(leasehold_cluster_info[1w]))) > 1
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.cluster }} was replaced by a new, empty cluster: its locks and access tokens are lost"
+          action: "Restore the cluster from a backup. Silence this for a day if you meant to start empty."
+          runbook: docs/runbook.md#all-data-is-lost
       - alert: LeaseholdNoFailureTolerated
         # A node in a crash loop looks healthy for moments, so use the worst value of each minute.
         expr: |

@@ -27,6 +27,9 @@ pub(crate) async fn render(node: &Node, ready: bool) -> String {
         .filter(|record| record.is_closed && record.owner != OwningSide::Redis)
         .count();
     output.gauge("leasehold_redis_closed_namespaces", help, closed);
+    let help = "Always 1 once the cluster has formed, labeled with its id and whether a restore formed it";
+    let labels = node.state().cluster().map(|id| format!("cluster_id=\"{id}\",restored=\"{}\"", id.is_restored()));
+    output.labeled("leasehold_cluster_info", "gauge", help, labels.map(|labels| (labels, 1)));
     output.0 + &super::render()
 }
 

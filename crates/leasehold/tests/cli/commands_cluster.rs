@@ -115,6 +115,23 @@ fn status_and_raise_level_report_next_upgrade_step() {
 }
 
 #[test]
+fn cluster_info_metric_distinguishes_an_empty_cluster_from_a_restored_one() {
+    let assert_info = |cluster: &Cluster, is_restored: bool| {
+        cluster.run(["cluster", "health", "--wait", "30s"]).expect_success();
+        let id = &cluster.run(["cluster", "status", "-o", "json"]).json()["cluster_id"];
+        let expected = format!("\nleasehold_cluster_info{{cluster_id={id},restored=\"{is_restored}\"}} 1\n");
+        let metrics = http_get(cluster.listen_addresses()[2], "/metrics");
+        assert!(metrics.contains(&expected), "no {expected} in {metrics}");
+    };
+    let mut original = Cluster::start();
+    assert_info(&original, false);
+    let backup = original.dir.path().join("backup").to_str().unwrap().to_owned();
+    original.run(["cluster", "backup", "--file", &backup]).expect_success();
+    original.stop_first_node();
+    assert_info(&Cluster::start_with_flags(&["--restore", &backup, "--holders-stopped"]), true);
+}
+
+#[test]
 fn status_metrics_and_version_page_report_build_id() {
     let cluster = Cluster::start();
     let node = &cluster.run(["cluster", "status", "-o", "json"]).json()["nodes"][0];

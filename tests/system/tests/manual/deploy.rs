@@ -31,6 +31,7 @@ fn promtool_accepts_alert_rules_and_their_tests() -> Result<()> {
     for arguments in [
         ["check", "rules", "alerts.yaml"],
         ["test", "rules", "alerts-test.yaml"],
+        ["test", "rules", "cluster-lost-test.yaml"],
         ["test", "rules", "incidents-test.yaml"],
         ["test", "rules", "locks-test.yaml"],
     ] {
