@@ -28,7 +28,7 @@ pub struct MoveArgs {
 
 #[derive(Debug, clap::Args)]
 pub struct OpenArgs {
-    /// Open only this Redis user, whose move had --allow-other-clients
+    /// Open the move of this Redis user, if several applications share the namespace
     #[arg(long, value_name = "NAME")]
     pub(super) lock_user: Option<String>,
     /// Confirm that no client can lock on Redis, and that its locks have expired

@@ -110,6 +110,15 @@ impl Record {
         self.version != 0 && self.owner.is_none()
     }
 
+    pub(super) fn is_serving(&self) -> bool {
+        !self.is_closed && self.owner == Some(Side::Cluster)
+    }
+
+    /// Returns the `--lock-user` of `prepare`. It names a user on Redis, and can differ from [`Self::user`].
+    pub(super) fn lock_user(&self) -> Option<&str> {
+        self.details.redis.as_ref()?.lock_user.as_deref()
+    }
+
     /// Limits the record to one user, unless that would open the namespace to it or to the others.
     pub(super) fn narrow_to(&mut self, user: &str) {
         if !self.is_closed {

@@ -341,6 +341,49 @@ fn restored_namespace_stays_closed_until_an_operator_opens_it() {
 }
 
 #[test]
+fn open_and_finish_accept_the_lock_user_of_the_move() {
+    let Some(mut it) = Move::start(&[], "") else { return };
+    for arguments in ["prepare --to cluster", "move --to cluster"] {
+        it.run(arguments).expect_success();
+    }
+    it.back_up();
+    it.restore();
+    for command in ["open --force", "finish"] {
+        let mistyped = it.pair.run(&format!("{command} --lock-user lokcs"));
+        assert_fails(mistyped, 65, r#"no move of the user "lokcs", only of all users (--lock-user "locks")"#);
+    }
+    it.pair.run("open --force --lock-user locks").expect_success();
+    eventually("the cluster grants", || it.node("SET lock:b you NX EX 600") == "OK");
+    assert_fails(it.pair.run("open --force --lock-user locks"), 65, "is not closed");
+    it.pair.run("finish --lock-user locks").expect_success();
+}
+
+#[test]
+fn open_and_finish_change_only_the_selected_move() {
+    let Some(it) = Move::start(&[], "") else { return };
+    it.pair.redis("ACL SETUSER jobs on >sesame ~job:* +@all");
+    it.pair.redis("SET job:a me EX 600");
+    // The second application is `jobs` on Redis, and `other` on the nodes.
+    let first = it.arguments("prepare --to cluster --allow-other-clients --allow-other-login --allow-unmatched");
+    let second = first.replace("lock:*", "job:*").replace("user locks", "user jobs").replace("locks:", "other:");
+    for arguments in [first, second] {
+        it.pair.run(&arguments).expect_success();
+    }
+    for command in ["open --force", "finish"] {
+        assert_fails(it.pair.run(command), 64, r#"moves of the user "locks", the user "other": choose one"#);
+    }
+    let opened = it.pair.run("open --force --lock-user jobs").expect_success();
+    assert!(opened.stderr.contains(r#"closed to the user "locks""#), "{opened:?}");
+    assert_eq!(it.pair.node("--user other --pass sesame PING"), "PONG");
+    assert!(it.node("PING").starts_with(CLOSED));
+    assert_fails(it.pair.run("open --force --lock-user other"), 65, r#"closed only to the user "locks""#);
+    assert_fails(it.pair.run("finish --lock-user locks"), 65, "does not serve these locks");
+    it.pair.run("finish --lock-user other").expect_success();
+    it.pair.run("open --force").expect_success();
+    assert_eq!(it.open_sides(), [true, true]);
+}
+
+#[test]
 fn finished_move_stays_open_after_a_restore_and_can_be_reversed() {
     let Some(mut it) = Move::start(&[], "") else { return };
     assert_fails(it.pair.run("finish"), 65, "has no move");
