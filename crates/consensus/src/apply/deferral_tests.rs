@@ -109,6 +109,7 @@ fn acquire(name: &str, client: u64, lease: LeaseRequest) -> Acquire {
     Acquire {
         request: RequestId { client, counter: 1 },
         attempt: 1,
+        owner: "alice".into(),
         namespace: "default".into(),
         locks: vec![LockRequest { name: name.into(), mode: Mode::Exclusive }],
         lease,
