@@ -30,6 +30,8 @@ pub struct NodeOptions {
     /// If set, a new cluster is restored from this backup. The error describes why the file cannot be used, which
     /// matters only if this node has to restore.
     pub bootstrap_from: Option<Result<Backup, String>>,
+    /// Whether the cluster from `bootstrap_from` is a rehearsal, which replaces no cluster. Set by `rehearse-from`.
+    pub is_rehearsal: bool,
     /// Whether a new or restored cluster requires access tokens from its first entry, if this node writes that entry.
     pub bootstrap_requires_tokens: bool,
     /// A file with the number of nodes. A node with a higher number is removed once it stops.
@@ -150,6 +152,12 @@ impl Default for DeferralThresholds {
 const LEADER_WAIT_MIN: Duration = Duration::from_millis(100);
 
 impl NodeOptions {
+    /// Returns the name of the setting that `bootstrap_from` comes from.
+    #[must_use]
+    pub fn backup_setting(&self) -> &'static str {
+        if self.is_rehearsal { "rehearse-from" } else { "bootstrap-from" }
+    }
+
     /// Checks that the options are in range and consistent with each other.
     pub fn validate(&self) -> Result<(), OptionsError> {
         let reject = |field, problem: String| Err(OptionsError { field, problem });
@@ -179,9 +187,9 @@ impl NodeOptions {
             }
         }
         if self.bootstrap_from.is_some() && (!self.bootstrap || self.restore.is_some()) {
-            let problem = "requires --bootstrap, and excludes --restore, --grace-period and --holders-stopped: shorten \
-                           the grace period with `leasehold cluster shorten-grace-period`";
-            return reject("bootstrap-from", problem.into());
+            let problem = "excludes --bootstrap=false, --restore, --grace-period and --holders-stopped: shorten the \
+                           grace period with `leasehold cluster shorten-grace-period`";
+            return reject(self.backup_setting(), problem.into());
         }
         if self.bootstrap_requires_tokens && self.level_max < LEVEL_ACCESS {
             let problem = format!("needs format level {LEVEL_ACCESS}, but level-max is {}", self.level_max);

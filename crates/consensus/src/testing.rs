@@ -79,6 +79,7 @@ pub(crate) async fn start_node_with(data_dir: &Path, tuning: Tuning, storage: St
         restore: None,
         level_max: LEVEL_MAX,
         bootstrap_from: None,
+        is_rehearsal: false,
         bootstrap_requires_tokens: false,
         cluster_size_file: None,
         leader_priority: 0,

@@ -58,6 +58,8 @@ pub(crate) struct Settings {
     pub(crate) frontend: FrontendOptions,
     pub(crate) listen: String,
     pub(crate) peer_listen: String,
+    /// The value of `bootstrap-from` or `rehearse-from`.
+    pub(crate) backup_path: Option<PathBuf>,
     pub(crate) http_listen: String,
     /// `None` disables the Redis listener.
     pub(crate) redis_listen: Option<String>,
@@ -127,7 +129,7 @@ impl Settings {
         file.level_max = None;
         // `dev` listens only on loopback, so it needs no TLS.
         (file.secret_file, file.tls_cert, file.tls_key, file.plaintext) = (None, None, None, None);
-        file.bootstrap_require_tokens = None;
+        (file.bootstrap_require_tokens, file.bootstrap_from, file.rehearse_from) = (None, None, None);
         let args = ServeArgs {
             node_id: Some(NodeIdSetting::Number(1)),
             peers: peer.as_ref().map(|peer| format!("1={peer}")),
@@ -210,10 +212,15 @@ impl Settings {
             let problem = "requires TLS, as tokens do: set secret-file (generate one with `leasehold secret`)";
             return Err(ConfigError::new("bootstrap-require-tokens", problem));
         }
-        let bootstrap_from = args.bootstrap_from.as_deref().map(read_backup);
-        if let Some(Err(problem)) = &bootstrap_from {
-            warnings.push(format!("bootstrap-from: {problem}. This node cannot restore the cluster"));
+        let rehearse_from = args.rehearse_from.or(file.rehearse_from);
+        let bootstrap_from = args.bootstrap_from.or(file.bootstrap_from);
+        if rehearse_from.is_some() && bootstrap_from.is_some() {
+            let problem = "excludes bootstrap-from, whose restore shuts down the old cluster. For a rehearsal, remove \
+                           bootstrap-from. For a real restore, remove rehearse-from";
+            return Err(ConfigError::new("rehearse-from", problem));
         }
+        let is_rehearsal = rehearse_from.is_some();
+        let backup_path = rehearse_from.or(bootstrap_from);
         if let Some(path) = &args.cluster_size_file {
             let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
             read_cluster_size(path).map_err(invalid)?;
@@ -230,8 +237,9 @@ impl Settings {
             peer_address: peers.get(&node_id).cloned().unwrap_or_default(),
             client_address: advertise.unwrap_or_default(),
             peers,
-            bootstrap: args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone),
-            bootstrap_from,
+            bootstrap: args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || backup_path.is_some()),
+            bootstrap_from: backup_path.as_deref().map(read_backup),
+            is_rehearsal,
             bootstrap_requires_tokens,
             cluster_size_file: args.cluster_size_file,
             join: args.join.or(file.join).unwrap_or_default(),
@@ -249,6 +257,9 @@ impl Settings {
             dialer,
         };
         node.validate()?;
+        if let Some(Err(problem)) = &node.bootstrap_from {
+            warnings.push(format!("{}: {problem}. This node cannot restore the cluster", node.backup_setting()));
+        }
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
         let host_names = [encryption.host_names(own_addresses), vec![leasehold_cli_support::os::hostname()]].concat();
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
@@ -282,6 +293,7 @@ impl Settings {
             sentinel_listen: sentinel,
             log_format,
             encryption,
+            backup_path,
             files,
             warnings,
         })

@@ -51,6 +51,19 @@ fn grace_period_falls_back_to_legacy_variable() {
 }
 
 #[test]
+fn backup_keys_imply_bootstrap_and_exclude_each_other() {
+    let merge = |text: &str| Settings::merge(parse_flags(&MINIMAL_FLAGS), parse_toml(text).unwrap());
+    for key in ["bootstrap-from", "rehearse-from"] {
+        let settings = merge(&format!("{key} = '/missing.backup'\njoin = true")).unwrap();
+        assert!(settings.node.bootstrap && settings.node.is_rehearsal == (key == "rehearse-from"));
+        assert!(settings.warnings.iter().any(|warning| warning.starts_with(&format!("{key}: /missing.backup"))));
+        assert!(settings.list_effective().contains(key));
+    }
+    let error = merge("bootstrap-from = 'a'\nrehearse-from = 'a'").unwrap_err().to_string();
+    assert!(error.starts_with("rehearse-from: excludes bootstrap-from"), "{error}");
+}
+
+#[test]
 fn flags_override_file_and_file_overrides_defaults() {
     let text = "listen = '1.1.1.1:1'\nhttp-listen = '1.1.1.1:2'\nbootstrap = true\n[tuning]\nheartbeat = '70ms'";
     let mut line = MINIMAL_FLAGS.to_vec();

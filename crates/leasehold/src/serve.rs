@@ -71,7 +71,7 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
         if let Some(Err(problem)) = &settings.node.bootstrap_from
             && !belongs_to_cluster(&settings.node.data_dir)
         {
-            return Err(Failure::usage(format!("bootstrap-from: {problem}")));
+            return Err(Failure::usage(format!("{}: {problem}", settings.node.backup_setting())));
         }
         let warnings = check_restore(&settings.node).await.map_err(|error| start_failure(&error))?;
         let file_warnings = service_user::check_files(&settings.files, &settings.node.data_dir)?;

@@ -114,10 +114,22 @@ impl ClusterId {
     /// Returns the id for a restored cluster. Its low 32 bits are zero, which gives it a [`Self::revision_offset`].
     #[must_use]
     pub fn for_restore(random: u128) -> Self {
-        Self((random >> 32).max(1) << 32)
+        Self(((random >> 32) | 1) << 32)
     }
 
-    /// Returns whether this id comes from [`Self::for_restore`].
+    /// Returns the id for the rehearsal of a restore. Its low 64 bits are zero, so it also counts as restored.
+    #[must_use]
+    pub fn for_rehearsal(random: u128) -> Self {
+        Self((random >> 64).max(1) << 64)
+    }
+
+    /// Returns whether this id comes from [`Self::for_rehearsal`].
+    #[must_use]
+    pub fn is_rehearsal(self) -> bool {
+        self.0.trailing_zeros() >= 64
+    }
+
+    /// Returns whether this id comes from [`Self::for_restore`] or [`Self::for_rehearsal`].
     #[must_use]
     pub fn is_restored(self) -> bool {
         self.0.trailing_zeros() >= 32

@@ -110,6 +110,7 @@ impl NodeHost {
             restore: None,
             level_max: format_level_max,
             bootstrap_from: None,
+            is_rehearsal: false,
             bootstrap_requires_tokens: false,
             cluster_size_file: None,
             leader_priority: u32::from(topology.preferred_leader == Some(id)),

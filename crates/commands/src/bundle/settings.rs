@@ -11,7 +11,7 @@ use toml::{Table, Value};
 const CONFIG_PATH_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLE_PREFIX: &str = "leasehold-";
 /// Settings whose values are copied. For all others, the bundle records only that they are set.
-const SAFE_SETTINGS: [&str; 33] = [
+const SAFE_SETTINGS: [&str; 34] = [
     "advertise",
     "bootstrap",
     "bootstrap-from",
@@ -43,6 +43,7 @@ const SAFE_SETTINGS: [&str; 33] = [
     "redis.listen",
     "redis.sentinel-advertise",
     "redis.sentinel-listen",
+    "rehearse-from",
     "redis.set-without-ttl",
     "tls-names",
 ];

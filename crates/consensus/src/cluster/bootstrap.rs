@@ -88,6 +88,7 @@ pub(super) type PeerResponses = BTreeMap<NodeNumber, pb::IdentifyResponse>;
 impl Bootstrap {
     /// Runs until this node is a member, is rejected, gets a new Raft id, or is stopped.
     pub(crate) async fn run(self, stop: CancellationToken) -> BootstrapOutcome {
+        stop.run_until_cancelled(self.warn_of_ignored_backup()).await;
         let mut round = 0_u32;
         loop {
             let Some(step) = stop.run_until_cancelled(Box::pin(self.step())).await else {
@@ -120,6 +121,19 @@ impl Bootstrap {
             if stop.run_until_cancelled(tokio::time::sleep(RETRY_INTERVAL)).await.is_none() {
                 return BootstrapOutcome::Member;
             }
+        }
+    }
+
+    async fn warn_of_ignored_backup(&self) {
+        let own = self.identity.get();
+        if let Some(cluster) = own.cluster.filter(|_| self.options.bootstrap_from.is_some())
+            && self.voter_status(own).await.is_some_and(|status| status != VoterStatus::NeverVoter)
+        {
+            tracing::warn!(
+                "{}: ignored, because this data directory already belongs to cluster {cluster}. To restore the backup, \
+                 follow \"Restore the cluster\" in docs/runbook.md. Otherwise, remove the setting",
+                self.options.backup_setting()
+            );
         }
     }
 
@@ -228,11 +242,19 @@ impl Bootstrap {
                 peers => format!("{reason}; unreachable: {}", peers.join("; ")),
             });
         }
+        let is_lowest = self.options.peers.keys().next() == Some(&self.options.node_id);
+        // Look for the old cluster while the peers are still starting, too: it may not respond by the time they are up.
+        if let Some(Ok(backup)) =
+            self.options.bootstrap_from.as_ref().filter(|_| is_lowest && !self.options.is_rehearsal)
+            && let Some(step) = self.check_old_cluster(backup, &responses).await
+        {
+            return step;
+        }
         if !unreachable.is_empty() {
             let reason = "waiting for all peers to confirm that they are new";
             return BootstrapStep::Waiting(format!("{reason}; unreachable: {}", unreachable.join("; ")));
         }
-        if self.options.peers.keys().next() != Some(&self.options.node_id) {
+        if !is_lowest {
             let reason = "waiting for the node with the lowest ID in --peers to form the cluster";
             return BootstrapStep::Waiting(reason.into());
         }
@@ -251,6 +273,14 @@ impl Bootstrap {
         }
         if let Some(backup) = &self.options.bootstrap_from {
             return self.bootstrap_from(backup).await;
+        }
+        // An empty cluster would at once grant the locks that clients of the lost one still hold.
+        if let Some((node, _)) = responses.iter().find(|(_, peer)| peer.has_backup) {
+            return BootstrapStep::Blocked(format!(
+                "node {node} has a backup to restore, but this node forms the cluster and has none. To restore, copy the \
+                 backup here, set bootstrap-from, and restart this node. For an empty cluster, remove that setting from \
+                 node {node}"
+            ));
         }
         let is_too_old = |(_, peer): &(_, &pb::IdentifyResponse)| peer.level_max < LEVEL_ACCESS;
         if let Some((node, _)) = responses.iter().find(is_too_old).filter(|_| self.options.bootstrap_requires_tokens) {

@@ -3,11 +3,11 @@
 //! The node queries its peers first. This prevents it from replacing a cluster that is still running, and ensures that
 //! only one node restores if several were started with a restore. With `restore`, peers that do not respond are
 //! ignored. With `bootstrap-from`, which all nodes may have, a restore has the conditions of a bootstrap.
+//! `rehearse-from` works like `bootstrap-from`, but replaces nothing, so it does not look for the old cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, LEVEL_RESTORE, StateMachine};
 
@@ -15,8 +15,11 @@ use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, LOST_CLUSTER_ADVICE, P
 use crate::options::RestoreOptions;
 use crate::storage::backup::Backup;
 use crate::storage::identity::IdentityFile;
-use crate::transport::Transport;
-use crate::types::{NodeNumber, RaftId, StartError, StopReason};
+use crate::types::{NodeNumber, StartError, StopReason};
+
+/// What the log and the status of a rehearsal report.
+pub(crate) const REHEARSAL_NOTICE: &str = "this cluster is a rehearsal: it has not replaced the cluster of its backup, so \
+     both can grant the same lock. Keep applications away from it";
 
 /// A running node that an operator must stop before the restore can proceed.
 #[derive(Debug, thiserror::Error)]
@@ -104,17 +107,6 @@ pub(super) fn find_restored_cluster<'a>(
     Err(RestoreBlocker::OtherCluster { node, cluster: cluster.to_owned() })
 }
 
-/// Searches for a running member of the backed-up cluster at the backup's addresses that are not in `--peers`.
-pub(super) async fn find_running_old_member(backup: &Backup, transport: &Transport) -> Option<RestoreBlocker> {
-    let lost = backup.cluster.to_string();
-    let other_addresses = backup.addresses().filter(|address| !transport.address_book.is_configured(address));
-    let requests = other_addresses.map(|address| async move { (address, transport.identify(address).await) });
-    join_all(requests).await.into_iter().find_map(|(address, response)| {
-        let response = response.ok().filter(|response| response.cluster_id.as_ref() == Some(&lost))?;
-        Some(RestoreBlocker::StillRunning { node: RaftId(response.node_id).number(), address: address.clone() })
-    })
-}
-
 impl Bootstrap {
     /// Restores the cluster with this node as its only member. Returns `None` if another node has already restored it,
     /// in which case this node joins normally.
@@ -124,14 +116,19 @@ impl Bootstrap {
         responses: &PeerResponses,
         restoring_nodes: &BTreeSet<NodeNumber>,
     ) -> Option<BootstrapStep> {
-        match find_restored_cluster(restore.backup.as_ref(), &self.options.peers, responses) {
-            Ok(None) => {}
-            Ok(Some(cluster)) => {
-                tracing::info!(cluster, "the cluster has already been restored; this node will join it");
-                self.identity.end_bootstrap();
-                return None;
-            }
-            Err(blocker) => return Some(BootstrapStep::Blocked(blocker.to_string())),
+        let restored = find_restored_cluster(restore.backup.as_ref(), &self.options.peers, responses);
+        if let Ok(Some(cluster)) = restored {
+            tracing::info!(cluster, "the cluster has already been restored; this node will join it");
+            self.identity.end_bootstrap();
+            return None;
+        }
+        if let Some(backup) = &restore.backup
+            && let Some(step) = self.check_old_cluster(backup, responses).await
+        {
+            return Some(step);
+        }
+        if let Err(blocker) = restored {
+            return Some(BootstrapStep::Blocked(blocker.to_string()));
         }
         if let Some(first) = restoring_nodes.first().filter(|first| **first < self.options.node_id) {
             return Some(BootstrapStep::Waiting(format!(
@@ -156,15 +153,10 @@ impl Bootstrap {
             Err(problem) => problem.clone(),
         };
         // The file is read at startup, so a service manager retries by restarting the node.
-        BootstrapStep::Rejected(StopReason::Fatal(format!("bootstrap-from: {problem}")))
+        BootstrapStep::Rejected(StopReason::Fatal(format!("{}: {problem}", self.options.backup_setting())))
     }
 
     async fn restore_alone(&self, backup: Option<&Backup>) -> BootstrapStep {
-        if let Some(backup) = backup
-            && let Some(blocker) = find_running_old_member(backup, &self.transport).await
-        {
-            return BootstrapStep::Blocked(blocker.to_string());
-        }
         if let Err(error) = self.check_clocks().await {
             return BootstrapStep::Blocked(error.to_string());
         }
@@ -172,7 +164,8 @@ impl Bootstrap {
             self.identity.begin_bootstrap();
         }
         if let Some(backup) = backup {
-            tracing::info!("restoring cluster {} from the backup dated {}", backup.cluster, backup.format_created_at());
+            let action = if self.identity.is_rehearsal() { "rehearsing a restore of" } else { "restoring" };
+            tracing::info!("{action} cluster {} from the backup dated {}", backup.cluster, backup.format_created_at());
         }
         self.initialize(PeerResponses::new()).await
     }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use leasehold_state_machine::ClusterId;
 
-use super::restore::{
-    RestoreBlocker, check_lineage, find_restored_cluster, find_running_old_member, take_restoring_nodes,
-};
+use super::old_cluster::{OldMembers, read_sighting};
+use super::restore::{RestoreBlocker, check_lineage, find_restored_cluster, take_restoring_nodes};
 use crate::cluster::bootstrap::PeerResponses;
 use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::options::NodeOptions;
@@ -47,7 +46,8 @@ pub async fn check_restore(options: &NodeOptions) -> Result<Vec<String>, StartEr
             }
         }
     }
-    let reasons = describe_blockers(backup, options, &transport).await;
+    let mut reasons = describe_blockers(backup, options, &transport).await;
+    reasons.extend(read_sighting(&options.data_dir)?);
     Ok(reasons.into_iter().map(|reason| format!("restore: a start would wait: {reason}")).collect())
 }
 
@@ -86,7 +86,7 @@ async fn describe_blockers(backup: &Backup, options: &NodeOptions, transport: &T
     take_restoring_nodes(&mut responses);
     let blocker = match find_restored_cluster(Some(backup), &options.peers, &responses) {
         Ok(Some(_)) => return Vec::new(),
-        Ok(None) => find_running_old_member(backup, transport).await,
+        Ok(None) => OldMembers::find(backup, transport).await.blocker(),
         Err(blocker) => Some(blocker),
     };
     let blocker = blocker.map(|blocker| match blocker {

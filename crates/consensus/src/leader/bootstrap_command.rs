@@ -62,6 +62,7 @@ enum Origin {
 #[derive(Clone, Default)]
 pub(crate) struct BootstrapCommand {
     origin: Origin,
+    is_rehearsal: bool,
     requires_tokens: bool,
     drift_max_ppm: u32,
 }
@@ -71,17 +72,24 @@ impl BootstrapCommand {
         let from_backup = |backup| Arc::new(RestoreOptions { backup: Some(backup), grace_period: None });
         let origin = match (options.restore.clone(), options.bootstrap_from.clone()) {
             (Some(restore), _) => Origin::Restore(Arc::new(restore)),
-            (None, Some(backup)) => Origin::RestoreIfLost(backup.map(from_backup)),
+            (None, Some(backup)) => Origin::RestoreIfLost(
+                backup.map(from_backup).map_err(|problem| format!("{}: {problem}", options.backup_setting())),
+            ),
             (None, None) => Origin::Empty,
         };
-        Self { origin, requires_tokens: options.bootstrap_requires_tokens, drift_max_ppm: options.tuning.drift_max_ppm }
+        Self {
+            origin,
+            is_rehearsal: options.is_rehearsal,
+            requires_tokens: options.bootstrap_requires_tokens,
+            drift_max_ppm: options.tuning.drift_max_ppm,
+        }
     }
 
     /// Returns the commands of the cluster's first entry. `level` is the highest format level that all initial members
     /// support.
     pub(crate) fn build(&self, cluster: ClusterId, unix: Duration, level: u32) -> Result<Vec<Command>, String> {
         if let (Origin::RestoreIfLost(Err(problem)), true) = (&self.origin, cluster.is_restored()) {
-            return Err(format!("bootstrap-from: {problem}. Correct that, and restart this node"));
+            return Err(format!("{problem}. Correct that, and restart this node"));
         }
         let mut commands =
             vec![Command::new(self.build_operation(cluster, unix, level).map_err(|error| error.to_string())?)];
@@ -132,11 +140,14 @@ impl BootstrapCommand {
                 pattern.since_unix_ms = u64::try_from(unix.as_millis()).unwrap_or_default();
             }
         }
+        // An old node stops as soon as it reads that its cluster was replaced, so a rehearsal must not store that. The
+        // setting and the id differ only if the node was restarted with another setting before it wrote this entry.
+        let replaced = backup.filter(|_| !self.is_rehearsal && !cluster.is_rehearsal());
         Ok(Operation::Restore(RestoreCluster {
             bootstrap: BootstrapCluster { cluster, counter_start, limits, level },
             limit_overrides: backup.map(|backup| backup.limit_overrides.clone()).unwrap_or_default(),
             grace_period_ms: u64::try_from(grace_period.as_millis()).unwrap_or(u64::MAX),
-            replaced_clusters: backup.map(|backup| backup.clusters_to_replace()).unwrap_or_default(),
+            replaced_clusters: replaced.map(|backup| backup.clusters_to_replace()).unwrap_or_default(),
             access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
             token_required: backup.is_some_and(|backup| backup.access_required),
             settings,

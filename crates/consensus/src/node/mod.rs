@@ -51,6 +51,9 @@ use crate::apply::state_ahead::StateAheadOfLog;
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::changes::MembershipChanger;
 use crate::cluster::grace_period;
+use crate::cluster::restore::REHEARSAL_NOTICE;
+use crate::cluster::size_limit::SharedClusterSize;
+use crate::cluster::waiting_nodes::WaitingNodes;
 use crate::integrity::divergence::DivergenceStats;
 use crate::integrity::driver::Integrity;
 use crate::leader::bootstrap_command::BootstrapCommand;
@@ -131,6 +134,8 @@ struct NodeContext {
     log: LogStore,
     disk_sampler: DiskSampler,
     membership_state: Arc<Mutex<MembershipState>>,
+    cluster_size: SharedClusterSize,
+    waiting_nodes: WaitingNodes,
     /// Describes the unreachable members while there is no quorum.
     no_quorum_reason: Arc<Mutex<Option<Arc<str>>>>,
     known_leader: KnownLeader,
@@ -312,13 +317,13 @@ impl Node {
         let membership_state = instance.membership_state.lock().clone();
         let restriction = instance.grace_period_reason().or_else(|| instance.no_grants_reason());
         let foreign_nodes = instance.integrity.state().foreign_cluster.describe();
+        // Advice about the number of nodes would be misleading while some have yet to join.
+        let advice =
+            status::operator_advice(&members, access_required, foreign_nodes).filter(|_| restriction.is_none());
+        let advice = status::with_waiting_nodes(&members, advice);
+        let rehearsal = instance.identity.is_rehearsal().then(|| REHEARSAL_NOTICE.to_owned());
         ClusterStatus {
-            // Advice about the number of nodes would be misleading while some have yet to join.
-            advice: if restriction.is_some() {
-                None
-            } else {
-                status::operator_advice(&members, access_required, foreign_nodes)
-            },
+            advice: rehearsal.into_iter().chain(advice).reduce(|all, item| format!("{all}; {item}")),
             problem: status::describe_problem(leader, &membership_state, &members)
                 .or(restriction)
                 .or_else(|| instance.commit_stall_reason())
@@ -422,6 +427,8 @@ impl RaftInstance {
             progress: Some(self.stalls.progress()),
             problem: None,
             failures_tolerated_after_stop: None,
+            listed: self.transport.address_book.configured_nodes(),
+            waiting: self.waiting_nodes.current(),
         };
         let mut states = status::query_members(&self.transport, own, members).await;
         let integrity = self.integrity.state();

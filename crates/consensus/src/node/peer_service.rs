@@ -21,6 +21,7 @@ use crate::apply::snapshots::SnapshotStore;
 use crate::cluster::admission::Admission;
 use crate::cluster::grace_period;
 use crate::cluster::remove::{NodeRemover, RemoveOutcome};
+use crate::cluster::waiting_nodes::WaitingNodes;
 use crate::integrity::driver::{Integrity, hashes};
 use crate::leader::failover::driver::FailoverDriver;
 use crate::leader::leadership::Leadership;
@@ -39,7 +40,7 @@ use crate::storage::log::LogStore;
 use crate::transport::convert::{self, MalformedMessage};
 use crate::transport::{
     ADDRESS_HEADER, FROM_HEADER, HEARTBEATS_HEADER, PeerId, TO_HEADER, Transport, parse_cluster_header,
-    parse_peer_header, peer_clocks,
+    parse_peer_header, peer_clocks, rehearsal,
 };
 use crate::types::runtime::{spawn, spawn_blocking};
 use crate::types::{LogId, RaftId, Vote, histogram};
@@ -57,6 +58,7 @@ pub(crate) struct PeerService {
     pub(crate) proposer: ProposerHandle,
     pub(crate) admission: Admission,
     pub(crate) remover: NodeRemover,
+    pub(crate) waiting_nodes: WaitingNodes,
     pub(crate) transport: Arc<Transport>,
     pub(crate) network: Arc<Network>,
     pub(crate) snapshots: Arc<SnapshotStore>,
@@ -67,6 +69,8 @@ pub(crate) struct PeerService {
     pub(crate) integrity: Arc<Integrity>,
     pub(crate) client_address: String,
     pub(crate) leader_priority: u32,
+    /// Whether this node has `bootstrap-from` or `rehearse-from`.
+    pub(crate) has_backup: bool,
     pub(crate) stop: CancellationToken,
 }
 
@@ -233,7 +237,11 @@ impl Peer for PeerService {
     type JoinStream = ResponseStream<pb::JoinProgress>;
 
     async fn identify(&self, request: Request<pb::IdentifyRequest>) -> RpcResult<pb::IdentifyResponse> {
+        rehearsal::check_request(&self.identity, request.metadata())?;
         self.record_sender_address(request.metadata());
+        if let Some(report) = &request.get_ref().waiting {
+            self.waiting_nodes.record(report);
+        }
         let requester = parse_peer_header(request.metadata(), FROM_HEADER).map(|from| from.node);
         let promise = requester.ok().and_then(|requester| self.network.acks.get(requester));
         let (own, pending_cluster) = (self.identity.get(), self.identity.pending_cluster());
@@ -289,6 +297,10 @@ impl Peer for PeerService {
             leader_priority: self.leader_priority,
             suspends_priorities,
             progress,
+            cluster_size: *self.admission.cluster_size.lock(),
+            waiting: self.waiting_nodes.current(),
+            has_backup: self.has_backup,
+            is_rehearsal: self.identity.is_rehearsal(),
         }))
     }
 

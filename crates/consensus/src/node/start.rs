@@ -21,6 +21,7 @@ use crate::apply::snapshots::SnapshotStore;
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::changes::MembershipChanger;
 use crate::cluster::restore;
+use crate::cluster::waiting_nodes::WaitingNodes;
 use crate::integrity::driver::Integrity;
 use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::failover::driver::FailoverDriver;
@@ -80,7 +81,12 @@ impl Node {
         let data_dir = DataDir::lock(&options.data_dir)?;
         move_aside::move_if_conflicting(&options.data_dir, &options.storage)?;
         stop_marker::check(&options.data_dir)?;
-        let identity = Arc::new(IdentityFile::open(&options.data_dir, options.node_id)?);
+        let mut identity = IdentityFile::open(&options.data_dir, options.node_id)?;
+        identity.is_set_to_rehearse = options.is_rehearsal;
+        if identity.is_rehearsal() {
+            tracing::warn!("{}", restore::REHEARSAL_NOTICE);
+        }
+        let identity = Arc::new(identity);
         let recovered = recover(&data_dir, options.storage.clone(), options.level_max, options.tuning.deferral).await?;
         if let Some(restore) = &options.restore {
             restore::check_data_dir(restore, &options.data_dir, &identity, &recovered.state)?;
@@ -121,6 +127,8 @@ impl Node {
             log: recovered.log,
             disk_sampler: DiskSampler::default(),
             membership_state: Arc::new(Mutex::new(membership_state)),
+            cluster_size: super::cluster_size::initial_cluster_size(options.cluster_size_file.as_deref()),
+            waiting_nodes: WaitingNodes::default(),
             no_quorum_reason: Arc::default(),
             known_leader: KnownLeader::default(),
             bootstrap_command: BootstrapCommand::new(&options),

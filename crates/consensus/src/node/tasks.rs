@@ -13,6 +13,7 @@ use crate::cluster::grace_period::GracePeriodMonitor;
 use crate::cluster::removal_watch::RemovalWatcher;
 use crate::cluster::remove::NodeRemover;
 use crate::cluster::retirement::notify_replaced_clusters;
+use crate::cluster::{stale_peers, waiting_nodes};
 use crate::leader::echo;
 use crate::leader::probe::Prober;
 use crate::node::peer_service::PeerService;
@@ -47,6 +48,7 @@ impl RaftInstance {
             published: Arc::clone(&self.published),
             identity: Arc::clone(&self.identity),
             transport: Arc::clone(&self.transport),
+            cluster_size: Arc::clone(&self.cluster_size),
         };
         let remover = self.node_remover();
         PeerService {
@@ -59,6 +61,7 @@ impl RaftInstance {
             proposer: self.proposer.clone(),
             admission,
             remover,
+            waiting_nodes: self.waiting_nodes.clone(),
             transport: Arc::clone(&self.transport),
             network: Arc::clone(&self.network),
             snapshots: Arc::clone(&self.snapshots),
@@ -68,6 +71,7 @@ impl RaftInstance {
             integrity: Arc::clone(&self.integrity),
             client_address: self.options.client_address.clone(),
             leader_priority: self.options.leader_priority,
+            has_backup: self.options.bootstrap_from.is_some(),
             stop: self.stop.clone(),
         }
     }
@@ -92,6 +96,12 @@ impl RaftInstance {
         let checkpoints = self.checkpointer.run(self.options.tuning.checkpoint_interval, self.stop.clone(), fatal);
         self.tasks.lock().push(checkpoints);
         self.spawn(Self::bootstrap);
+        self.spawn_until_stopped(|node| async move {
+            waiting_nodes::report_until_member(&node.options, &node.membership_state, &node.transport).await;
+        });
+        self.spawn_until_stopped(|node| async move {
+            stale_peers::log_stale_peers(&node.leadership, &node.transport.address_book.configured_nodes()).await;
+        });
         self.spawn_until_stopped(Self::stop_on_removal);
         self.spawn_until_stopped(|node| async move {
             node.transport.address_book.run_discovery(|| membership::peers(&node.raft), &node.transport).await;
@@ -204,7 +214,7 @@ impl RaftInstance {
         }
         self.stop_with(match marker {
             StopMarker::Diverged => StopReason::Diverged(message),
-            StopMarker::Retired => StopReason::Identity(message),
+            StopMarker::Retired | StopMarker::SeenServing => StopReason::Identity(message),
             StopMarker::LogConflict => StopReason::LogConflict(message),
         });
     }

@@ -56,6 +56,8 @@ pub(crate) struct IdentityFile {
     /// The id of the cluster that this node is about to bootstrap on its own. While it is set, peers must not treat the
     /// node as new.
     pending_cluster: Mutex<Option<ClusterId>>,
+    /// Whether the node has `rehearse-from`.
+    pub(crate) is_set_to_rehearse: bool,
 }
 
 impl IdentityFile {
@@ -76,7 +78,8 @@ impl IdentityFile {
             }
         };
         let has_been_voter = AtomicBool::new(data_dir.join(VOTED_FILE).exists());
-        Ok(Self { path, current: Mutex::new(identity), has_been_voter, pending_cluster: Mutex::default() })
+        let current = Mutex::new(identity);
+        Ok(Self { path, current, has_been_voter, pending_cluster: Mutex::default(), is_set_to_rehearse: false })
     }
 
     /// Reads and validates the identity of a data directory. Returns `None` if the directory is new.
@@ -115,11 +118,18 @@ impl IdentityFile {
             current,
             has_been_voter: AtomicBool::new(false),
             pending_cluster: Mutex::default(),
+            is_set_to_rehearse: false,
         }
     }
 
     pub(crate) fn get(&self) -> Identity {
         *self.current.lock()
+    }
+
+    /// Returns whether this node belongs to a rehearsal. Once it has a cluster, only the cluster's id counts, so no
+    /// change of a setting turns a rehearsal into a real cluster, or a real cluster into a rehearsal.
+    pub(crate) fn is_rehearsal(&self) -> bool {
+        self.get().cluster.map_or(self.is_set_to_rehearse, ClusterId::is_rehearsal)
     }
 
     /// Returns whether the node joined a cluster with this data directory and became a voter. If so, it must not join
@@ -146,7 +156,8 @@ impl IdentityFile {
 
     /// Records that this node will restore a cluster on its own as soon as it can.
     pub(crate) fn begin_bootstrap(&self) {
-        let cluster = self.get().cluster.unwrap_or_else(|| ClusterId::for_restore(random::rng().random()));
+        let new_id = if self.is_set_to_rehearse { ClusterId::for_rehearsal } else { ClusterId::for_restore };
+        let cluster = self.get().cluster.unwrap_or_else(|| new_id(random::rng().random()));
         *self.pending_cluster.lock() = Some(cluster);
     }
 

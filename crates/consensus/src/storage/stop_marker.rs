@@ -1,4 +1,4 @@
-//! Markers that a node writes to its data directory when it must never serve that data again.
+//! Markers that a node writes to its data directory when it must not serve from that directory.
 
 use std::path::{Path, PathBuf};
 
@@ -18,6 +18,8 @@ pub(crate) enum StopMarker {
     Retired,
     /// The cluster has continued without this node's last entries. The next start moves the data aside.
     LogConflict,
+    /// The cluster that this node was to restore has been seen serving. This prevents only a restore.
+    SeenServing,
 }
 
 impl StopMarker {
@@ -26,6 +28,7 @@ impl StopMarker {
             Self::Diverged => ("diverged", *b"LHDIVERG"),
             Self::Retired => ("retired", *b"LHRETIRE"),
             Self::LogConflict => ("outrun", *b"LHOUTRUN"),
+            Self::SeenServing => ("seen-serving", *b"LHSERVES"),
         }
     }
 }

@@ -20,6 +20,7 @@ use crate::storage::identity::IdentityFile;
 use crate::transport::address_book::AddressBook;
 use crate::transport::links::Links;
 use crate::transport::peer_clocks::PeerClocks;
+use crate::transport::rehearsal;
 use crate::types::clock::Clock;
 use crate::types::timing::{AdaptiveTiming, ROUND_TRIP_MAX};
 use crate::types::{Member, RaftId};
@@ -164,10 +165,21 @@ impl Transport {
 
     /// Requests the identity of the node at `address`.
     pub(crate) async fn identify(&self, address: &str) -> Result<pb::IdentifyResponse> {
+        self.identify_with(address, pb::IdentifyRequest::default()).await
+    }
+
+    pub(crate) async fn identify_with(
+        &self,
+        address: &str,
+        request: pb::IdentifyRequest,
+    ) -> Result<pb::IdentifyResponse> {
         let mut client = self.client(address, ConnectionPurpose::Control)?;
         let timeout = self.timing.call_timeout(IDENTIFY_TIMEOUT);
-        match tokio::time::timeout(timeout, client.identify(self.new_request(pb::IdentifyRequest {}))).await {
-            Ok(response) => Ok(response?.into_inner()),
+        match tokio::time::timeout(timeout, client.identify(self.new_request(request))).await {
+            Ok(response) => {
+                let response = response?.into_inner();
+                rehearsal::check_response(&self.identity, &response).map(|()| response)
+            }
             Err(_) => {
                 self.drop_connection(address, ConnectionPurpose::Control);
                 Err(Status::deadline_exceeded("timed out waiting for a response"))
@@ -222,6 +234,7 @@ impl Transport {
         let metadata = request.metadata_mut();
         let from = PeerId { node: identity.node_id, incarnation: identity.incarnation };
         metadata.insert(FROM_HEADER, from.to_header());
+        rehearsal::mark_request(&self.identity, metadata);
         // A non-ASCII address cannot be sent in a header. Peers must then get it from their configuration.
         if let Ok(address) = self.address_book.own_address.parse() {
             metadata.insert(ADDRESS_HEADER, address);

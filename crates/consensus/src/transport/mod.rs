@@ -5,5 +5,6 @@ mod connections;
 pub(crate) mod convert;
 pub(crate) mod links;
 pub(crate) mod peer_clocks;
+pub(crate) mod rehearsal;
 
 pub(crate) use connections::*;

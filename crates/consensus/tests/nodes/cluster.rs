@@ -254,6 +254,7 @@ impl Cluster {
             restore: self.restore_options.get(&id).cloned(),
             level_max: self.level_max.get(&id).copied().unwrap_or(LEVEL_MAX),
             bootstrap_from: None,
+            is_rehearsal: false,
             bootstrap_requires_tokens: false,
             cluster_size_file: None,
             leader_priority: 0,
@@ -398,6 +399,19 @@ impl Cluster {
         };
         let last = || format!("node {id}: {:?}", self.nodes[&id].readiness());
         tokio::time::timeout(TIMEOUT, reported).await.unwrap_or_else(|_| panic!("{}", last()));
+    }
+
+    /// Waits until the node's status reports a problem that contains `expected`.
+    pub(crate) async fn wait_for_problem(&self, id: u64, expected: &str) {
+        let mut problem = None::<String>;
+        let reported = async {
+            while !problem.as_ref().is_some_and(|problem| problem.contains(expected)) {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+                problem = self.nodes[&id].status().await.problem;
+            }
+        };
+        let result = tokio::time::timeout(TIMEOUT, reported).await;
+        assert!(result.is_ok(), "node {id} reports {problem:?} instead of {expected:?}");
     }
 
     /// Gives the node an empty data directory, and returns the old one.

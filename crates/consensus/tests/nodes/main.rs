@@ -1,6 +1,7 @@
 //! Integration tests that run complete nodes in one process, over real sockets and files, on virtual time.
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+mod admission;
 mod bootstrap;
 mod cluster;
 mod divergence;
@@ -17,6 +18,7 @@ mod outages;
 mod peers;
 mod reads;
 mod recovery;
+mod rehearsal;
 mod restore;
 mod rollback;
 mod sick_nodes;

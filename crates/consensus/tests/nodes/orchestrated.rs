@@ -47,12 +47,7 @@ async fn backup_on_all_nodes_restores_one_cluster_once_all_peers_are_new() {
     cluster.wipe(1..=3).await;
     set_backup(&mut cluster, Ok(backup.clone()));
     start_all(&mut cluster, [1, 2]).await;
-    let waits_for_third_node = async {
-        while !cluster.nodes[&1].status().await.problem.unwrap().contains("are new; unreachable: node 3") {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, waits_for_third_node).await.unwrap();
+    cluster.wait_for_problem(1, "are new; unreachable: node 3").await;
     cluster.restart(3).await;
     end_grace_period(&cluster).await;
     assert_eq!(cluster.nodes[&2].state().replaced_clusters(), backup.clusters_to_replace());

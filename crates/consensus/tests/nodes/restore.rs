@@ -126,16 +126,11 @@ async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
     let mut new = Cluster::new_stopped(1).await;
     new.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
     old.stop(3).await;
-    new.restart(1).await;
-    new.wait_for_unready_reason(1, "no leader is known").await;
-    let problem = async {
-        while !new.nodes[&1].status().await.problem.is_some_and(|reason| reason.contains("nothing to restore")) {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-    };
-    tokio::time::timeout(TIMEOUT, problem).await.expect("should report the old cluster as running");
-    old.stop(1).await;
     old.stop(2).await;
+    old.nodes[&1].watch_leader().wait_for(Option::is_none).await.unwrap();
+    new.restart(1).await;
+    new.wait_for_problem(1, "nothing to restore").await;
+    old.stop(1).await;
     new.wait_until_ready(1).await;
     for id in [1, 2] {
         old.restart(id).await;

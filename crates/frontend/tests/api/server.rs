@@ -114,6 +114,7 @@ impl ServerConfig {
             peers,
             bootstrap: true,
             bootstrap_from: None,
+            is_rehearsal: false,
             bootstrap_requires_tokens: false,
             cluster_size_file: None,
             leader_priority: 0,

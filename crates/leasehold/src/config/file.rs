@@ -35,6 +35,8 @@ pub(super) struct File {
     pub(super) advertise: Option<String>,
     #[serde(default, deserialize_with = "lenient::boolean")]
     pub(super) bootstrap: Option<bool>,
+    pub(super) bootstrap_from: Option<PathBuf>,
+    pub(super) rehearse_from: Option<PathBuf>,
     #[serde(default, deserialize_with = "lenient::boolean")]
     pub(super) bootstrap_require_tokens: Option<bool>,
     #[serde(default, deserialize_with = "lenient::boolean")]

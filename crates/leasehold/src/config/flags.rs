@@ -78,9 +78,13 @@ pub(crate) struct ServeArgs {
           default_missing_value = "true", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap_require_tokens: Option<bool>,
     /// Restore a new cluster from this `cluster backup` file, once all peers report that they are new; no effect on an
-    /// existing cluster. Unlike --restore, it can be set on all nodes. Requires --bootstrap
+    /// existing cluster. Set it on all nodes. The restored cluster shuts down the old one. Implies --bootstrap
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP_FROM", value_name = "FILE")]
     pub(super) bootstrap_from: Option<PathBuf>,
+    /// Like --bootstrap-from, but rehearse the restore: the new cluster cannot affect the one that was backed up. Set it
+    /// on all nodes of the rehearsal
+    #[arg(long, env = "LEASEHOLD_REHEARSE_FROM", value_name = "FILE")]
+    pub(super) rehearse_from: Option<PathBuf>,
     /// File with the number of nodes, which may change at any time. A node with a higher id and this node's DNS domain
     /// is removed from the cluster once it stops (default: none)
     #[arg(long, env = "LEASEHOLD_CLUSTER_SIZE_FILE", value_name = "FILE")]

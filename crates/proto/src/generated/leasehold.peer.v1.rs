@@ -39,8 +39,20 @@ pub mod entry {
         Membership(::prost::bytes::Bytes),
     }
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct IdentifyRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct IdentifyRequest {
+    #[prost(message, optional, tag = "1")]
+    pub waiting: ::core::option::Option<WaitingNode>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WaitingNode {
+    #[prost(uint64, tag = "1")]
+    pub node: u64,
+    #[prost(string, tag = "2")]
+    pub peer_address: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub reason: ::prost::alloc::string::String,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IdentifyResponse {
     #[prost(uint64, tag = "1")]
@@ -105,6 +117,14 @@ pub struct IdentifyResponse {
     pub is_sentinel_address_configured: bool,
     #[prost(message, optional, tag = "31")]
     pub progress: ::core::option::Option<Progress>,
+    #[prost(bool, tag = "32")]
+    pub has_backup: bool,
+    #[prost(bool, tag = "33")]
+    pub is_rehearsal: bool,
+    #[prost(uint64, optional, tag = "34")]
+    pub cluster_size: ::core::option::Option<u64>,
+    #[prost(message, repeated, tag = "35")]
+    pub waiting: ::prost::alloc::vec::Vec<WaitingNode>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
