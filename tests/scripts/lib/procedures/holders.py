@@ -13,6 +13,12 @@ from launcher.processes import Word, bounded, environment, kill
 from .installation import Machine, Site, require
 
 TTL_S = 10
+# Without cached bytecode, each restart of the Python holder would compile the client again.
+PYTHON_VARIABLES = {
+    "PYTHONPATH": str(ROOT / "clients/python/src"),
+    "PYTHONPYCACHEPREFIX": str(ROOT / "target/pycache"),
+    "PYTHONDONTWRITEBYTECODE": "",
+}
 
 
 class Credentials(NamedTuple):
@@ -39,7 +45,7 @@ class Holder:
         self.token = 0
 
     async def start(self, variables: dict[str, str]) -> None:
-        pipe, env = asyncio.subprocess.PIPE, environment(PYTHONPATH=str(ROOT / "clients/python/src"), **variables)
+        pipe, env = asyncio.subprocess.PIPE, environment(**PYTHON_VARIABLES, **variables)
         with self._log.open("ab") as log:
             self._process = await asyncio.create_subprocess_exec(*self._command, env=env, stdin=pipe, stdout=pipe, stderr=log)
         self._site.cleanup.push_async_callback(self.kill)

@@ -14,7 +14,7 @@ from .installation import Failure, Installation, Machine, require
 from .maintenance import restart
 from .world import World
 
-# Longer than a restoring node waits for a response, and short enough for a holder that was about to renew.
+# Longer than a restoring node waits for a response.
 FREEZE_S = 3
 
 
@@ -167,6 +167,7 @@ async def rehearse(world: World) -> None:
     for machine in rehearsal.machines:
         await machine.boot()
     if world.chance(0.5, "production is unreachable for a while"):
+        await world.until_renewed()
         await world.production.freeze(FREEZE_S)
     await _finish_rehearsal(world, rehearsal)
     for machine in rehearsal.machines:
@@ -193,6 +194,7 @@ async def rehearse_wrongly(world: World) -> None:
     restarts = world.chance(0.5, "the restoring node restarts while production is unreachable")
     if restarts:
         await first.shut_down()
+    await world.until_renewed()
     await asyncio.gather(production.freeze(FREEZE_S), *([first.boot()] if restarts else []))
     await world.verify()
     await until(f"/readyz of {first.name} still names a node of production", names_production, 0.1)

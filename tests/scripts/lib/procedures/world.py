@@ -9,9 +9,9 @@ import random
 from pathlib import Path
 from typing import NamedTuple
 
-from launcher.processes import output
+from launcher.processes import output, until
 
-from .holders import Credentials, Holder, client_variables, create_holders
+from .holders import TTL_S, Credentials, Holder, client_variables, create_holders
 from .installation import Installation, Machine, Site, replace_file, require
 
 
@@ -101,6 +101,15 @@ class World:
     async def _require_held(self, holder: Holder) -> None:
         lock = json.loads(await self.production.output("get", holder.name, "-o", "json"))
         require([int(held["token"]) for held in lock["holders"]] == [holder.token], f"{holder.name} no longer has its lock: {lock}")
+
+    async def until_renewed(self) -> None:
+        """Waits until `leasehold lock` can outlast an outage of half its TTL. It stops its command well before the lease ends."""
+
+        async def is_renewed() -> bool:
+            lock = json.loads(await self.production.output("get", self.holders[0].name, "-o", "json"))
+            return any(held["left_ms"] > 850 * TTL_S for held in lock["holders"])
+
+        await until(f"{self.holders[0].name} has renewed its lock", is_renewed, 0.3)
 
     async def team_lock(self, installation: Installation, name: str) -> int:
         """Acquires and releases a free lock with the team's credentials, and returns its token."""
