@@ -11,7 +11,7 @@ use crate::restore::take_backup;
 
 /// Several rounds of a restore, of the notices to a replaced cluster, and of the scan for other clusters. It passes on
 /// virtual time.
-const SEVERAL_ROUNDS: Duration = Duration::from_secs(10);
+const SEVERAL_ROUNDS: Duration = Duration::from_secs(6);
 const SEEN_SERVING: &str = "was seen serving at";
 
 struct Production {
@@ -103,7 +103,7 @@ async fn restore_that_has_seen_its_cluster_serving_elsewhere_forms_nothing_until
 
 #[tokio::test]
 async fn rehearsal_never_stops_the_original_and_stays_a_rehearsal() {
-    let mut production = Production::start().await;
+    let production = Production::start().await;
     let mut rehearsal = Cluster::new_stopped(3).await;
     // The operator first makes the mistake, and then follows the advice.
     set_backup(&mut rehearsal, &production.backup, false);
