@@ -154,16 +154,13 @@ impl Deployment {
         self.machine(id).start_with_command(&command, &path, &workspace_root())
     }
 
-    /// Emulates systemd by running the unit's `ExecStart` command, with the environment from the restore's drop-in.
+    /// Emulates systemd by running the unit's `ExecStart` command.
     fn start_systemd_unit(&mut self, id: u64) -> Result<()> {
         let unit = self.machines[&id].root.join("etc/systemd/system/leasehold.service");
         let unit = fs::read_to_string(unit).context("no unit is installed")?;
         let command =
             unit.lines().find_map(|line| line.strip_prefix("ExecStart=")).context("no ExecStart in the unit")?;
-        let drop_in = self.machines[&id].root.join("etc/systemd/system/leasehold.service.d/restore.conf");
-        let drop_in = if drop_in.exists() { fs::read_to_string(drop_in)? } else { String::new() };
-        let variables: Vec<&str> = drop_in.lines().filter_map(|line| line.strip_prefix("Environment=")).collect();
-        self.start_node(id, &format!("env {} {command}", variables.join(" ")))
+        self.start_node(id, command)
     }
 
     /// Runs a documented command on a machine and returns its output.
@@ -178,7 +175,6 @@ impl Deployment {
                 self.machine(id).stop()?;
                 self.start_systemd_unit(id)?;
             }
-            ["systemctl", "daemon-reload"] => {}
             ["systemctl", "status", "leasehold"] => ensure!(self.machines[&id].is_running(), "the node is not running"),
             ["leasehold", "serve", ..] if !args.contains(&"--check") => self.start_node(id, command)?,
             ["systemctl", ..] => bail!("`{command}`: add support in tests/system/tests/manual/runbooks/deployment.rs"),

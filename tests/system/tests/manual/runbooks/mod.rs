@@ -16,6 +16,7 @@ mod load;
 mod machine;
 mod maintenance;
 mod page;
+mod restore;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_system_tests::acquire_cluster_permit;
@@ -45,7 +46,8 @@ async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Resu
         "Corrupt data directory" => Box::pin(failures::recover_from_corruption(deployment, runbook)).await,
         "Nodes of different clusters" => Box::pin(failures::recover_from_cluster_mismatch(deployment, runbook)).await,
         "Loss of quorum" => Box::pin(failures::recover_from_quorum_loss(deployment, runbook)).await,
-        "Restore the cluster" => Box::pin(failures::restore_cluster(deployment, runbook)).await,
+        "Restore the cluster" => Box::pin(restore::restore_cluster(deployment, runbook)).await,
+        "Rehearse a restore" => Box::pin(restore::rehearse_restore(deployment, runbook)).await,
         _ => Box::pin(deployment.run_remaining_commands(1, runbook)).await,
     }
 }
