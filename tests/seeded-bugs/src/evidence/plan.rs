@@ -237,7 +237,7 @@ fn runbooks_tier(first_seed: usize) -> LongTier {
     let first_seeds = (first_seed..first_seed + PROCEDURE_SEQUENCE_COUNT).step_by(PROCEDURE_SEQUENCES_PER_SLICE);
     tier.slices.extend(first_seeds.map(|first| {
         let script = format!("deploy/procedures --seed {first} --sequences {PROCEDURE_SEQUENCES_PER_SLICE}");
-        script_slice("runbooks", &format!("seed-{first}"), "dev", &script)
+        script_slice("runbooks", &format!("seed-{first}"), "release", &script)
     }));
     tier
 }
