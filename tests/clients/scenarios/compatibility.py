@@ -25,6 +25,10 @@ async def across_versions(trial: Trial, released_server: bool) -> None:
         await require_renewed(cluster, hold, TTL_MS)
         await (hold.release_in_background() if released_server else hold.release())
         await until_free(cluster, hold.lock)
+        if released_server:
+            failed = await driver.run(trial.unique("failed"))
+            await failed.finish("threw", how="throw")
+            await until_free(cluster, failed.lock)
 
 
 async def min_hold_on_older_cluster(trial: Trial) -> None:

@@ -1,0 +1,143 @@
+"""The part of the contract that only a node's history shows: the exit status that a release reports for the work under the lock."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from harness.checks import require, require_equal, until
+from harness.cluster import Cluster
+from harness.driver import Driver, Handle
+from harness.proxy import Proxy, node_error
+from harness.trial import ALL_APIS, HTTP, Scenario, Trial
+
+from . import differences
+from .differences import without
+from .exits import WITH_EXIT_HOOK, leave
+from .steps import one_node, until_connected, until_free
+
+SUCCESS, FAILED, LOST = 0, 1, 76
+HTTP_APIS = (*HTTP, "asyncio")
+# The response of a node before 0.3.0 to a release with a status.
+UNKNOWN_FIELD = node_error(400, "INVALID_FIELD", "exit_status: not a known field (fields: id)")
+
+
+async def tracked_lock(trial: Trial) -> tuple[Cluster, Proxy, Driver, str]:
+    """The lock is tracked, so that the events of other trials cannot displace its history."""
+    cluster, proxy, driver = await one_node(trial)
+    lock = trial.unique("job")
+    await cluster.cli("track", lock)
+    trial.cleanup.push_async_callback(cluster.cli, "untrack", lock)
+    return cluster, proxy, driver, lock
+
+
+async def require_status(cluster: Cluster, hold: Handle, status: int) -> None:
+    await until_free(cluster, hold.lock)
+    entries = (await cluster.call("history", name=hold.lock))["entries"]
+    [entry] = [entry for entry in entries if entry["token"] == str(hold.token)]
+    require(entry["reason"] not in ("expired", "force_released"), f"the lock was not released: {entry}")
+    require_equal(entry.get("exit_status", SUCCESS), status)
+
+
+async def work_ends(trial: Trial) -> None:
+    """A status belongs to one run, and does not carry over to the next."""
+    cluster, _, driver, lock = await tracked_lock(trial)
+    for how, result, status in (("return", "ok", SUCCESS), ("throw", "threw", FAILED), ("return", "ok", SUCCESS)):
+        work = await driver.run(lock)
+        await work.finish(result, how)
+        await require_status(cluster, work, status)
+
+
+async def max_hold(trial: Trial) -> None:
+    """The loss takes precedence over an error, which it has often caused."""
+    cluster, _, driver, lock = await tracked_lock(trial)
+    for how in ("return", "throw"):
+        work = await driver.run(lock, max_hold=100)
+        await work.expect("lost", containing="maximum hold")
+        await work.finish("", how)
+        await require_status(cluster, work, LOST)
+
+
+async def plain_release(trial: Trial) -> None:
+    cluster, _, driver, lock = await tracked_lock(trial)
+    hold = await driver.acquire(lock)
+    await hold.release("ok")
+    await require_status(cluster, hold, SUCCESS)
+    hold = await driver.acquire(lock)
+    await hold.release_in_background()
+    await require_status(cluster, hold, SUCCESS)
+
+
+async def stopped_by_close(trial: Trial, how: str, status: int) -> None:
+    """Work that is asked to stop succeeds by returning. An error of its own is still a failure."""
+    cluster, _, driver, lock = await tracked_lock(trial)
+    work = await driver.run(lock)
+    driver.send("close")
+    if trial.language not in differences.STAY_USABLE_AFTER_CLOSE:
+        await work.expect("stopping")
+    await work.finish("", how)
+    await require_status(cluster, work, status)
+
+
+async def stopped_by_exit(trial: Trial) -> None:
+    """The exit interrupts or cancels a leader, or sets its loss signal."""
+    cluster, _, driver, lock = await tracked_lock(trial)
+    work = await driver.start(lock, verb="run" if trial.language == "asyncio" else "lead").held()
+    await leave(driver, "call")
+    await require_status(cluster, work, SUCCESS)
+
+
+async def delayed_release(trial: Trial) -> None:
+    cluster, _, driver, lock = await tracked_lock(trial)
+    work = await driver.run(lock, at_least=300)
+    await work.finish("threw", "throw")
+    await require_status(cluster, work, FAILED)
+
+
+async def retried_release(trial: Trial) -> None:
+    """A temporary error is no reason to omit the status."""
+    cluster, proxy, driver, lock = await tracked_lock(trial)
+    work = await driver.run(lock)
+    proxy.intercept = lambda request: node_error(503, "NO_LEADER") if request.call == "release" and len(proxy.releases()) < 3 else None
+    await work.finish("threw", "throw")
+    await require_status(cluster, work, FAILED)
+
+
+async def older_node(trial: Trial, plain: bool) -> None:
+    """The node rejects the status, so the client releases again without it. The TTL is too long for an expiry to free the lock."""
+    cluster, proxy, driver, lock = await tracked_lock(trial)
+    if plain:
+        proxy.refuse_upgrades()
+    else:
+        await until_connected(trial, driver, proxy)
+    proxy.intercept = lambda request: UNKNOWN_FIELD if "exit_status" in request.body else None
+    work = await driver.run(lock)
+    await work.finish("threw", "throw")
+    await require_status(cluster, work, SUCCESS)
+    require_equal([request.body["exit_status"] for request in proxy.releases() if "exit_status" in request.body][:1], [FAILED])
+
+    trial.step("a success sends no status")
+    releases = len(proxy.releases())
+    await (await driver.run(lock)).finish()
+    await until("the release is sent", lambda: len(proxy.releases()) > releases)
+    require("exit_status" not in proxy.releases()[releases].body, "the release of a success has a status")
+
+    trial.step("after the node's upgrade, the status is sent again")
+    proxy.intercept = lambda request: None
+    work = await driver.run(lock)
+    await work.finish("threw", "throw")
+    await require_status(cluster, work, FAILED)
+
+
+SCENARIOS = [
+    Scenario("outcome-of-work", work_ends, ALL_APIS),
+    Scenario("outcome-at-max-hold", max_hold, ALL_APIS),
+    Scenario("outcome-of-plain-release", plain_release, ALL_APIS),
+    Scenario("outcome-stopped-by-close", partial(stopped_by_close, how="return", status=SUCCESS), ALL_APIS),
+    Scenario("outcome-fails-during-close", partial(stopped_by_close, how="throw", status=FAILED), ALL_APIS),
+    Scenario("outcome-stopped-by-exit", stopped_by_exit, [*WITH_EXIT_HOOK, "asyncio"]),
+    Scenario("outcome-after-at-least", delayed_release, without(differences.NO_AT_LEAST)),
+    Scenario("outcome-retried", retried_release, HTTP_APIS),
+    # gRPC ignores an unknown field.
+    Scenario("outcome-on-older-node", partial(older_node, plain=False), HTTP_APIS),
+    Scenario("outcome-on-older-node-plain", partial(older_node, plain=True)),
+]
