@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"leasehold/internal/connection"
+	"leasehold/internal/hold"
 )
 
 // campaignRetryDelay is the delay between campaigns while the cluster is unavailable.
@@ -14,6 +15,9 @@ const campaignRetryDelay = time.Second
 
 // Do acquires a lock, calls work, and releases the lock. If the lock was lost before work returned, the error matches [ErrLost] even if
 // work returned nil, because another holder may have done the same work.
+//
+// The lock's history shows a failure if the lock was lost, or if work panics or returns an error. Work that returns its context's error
+// after ctx was canceled or the client was closed has not failed. A deadline that expires is a failure.
 func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) error, options ...Option) error {
 	lock, err := l.Acquire(ctx, name, options...)
 	if err != nil {
@@ -40,7 +44,7 @@ func (l *Lock) runAndRelease(work func(context.Context) error) (err, loss error)
 }
 
 // run calls work, unless the lock has ended since it was acquired. Close does not release the lock while work runs.
-func (l *Lock) run(work func(context.Context) error) error {
+func (l *Lock) run(work func(context.Context) error) (err error) {
 	c, ctx := l.claim, l.Context()
 	c.workCount.Add(1)
 	defer func() {
@@ -48,16 +52,23 @@ func (l *Lock) run(work func(context.Context) error) error {
 			c.hold.Cancel()
 		}
 	}()
-	if err := l.Err(); err == ErrReleased {
-		return ErrClosed
-	} else if err != nil {
-		return err
+	exitStatus := hold.ExitFailed // in case work panics or calls runtime.Goexit
+	if !l.isReentry {
+		c.hold.BeginWork()
+		// This runs before workCount drops, because Close may release the lock from then on.
+		defer func() { c.hold.EndWork(exitStatus) }()
 	}
-	return work(ctx)
+	if err = l.Err(); err == ErrReleased {
+		err = ErrClosed
+	} else if err == nil {
+		err = work(ctx)
+	}
+	exitStatus = exitStatusOf(ctx, err)
+	return err
 }
 
 // Elect campaigns until this process becomes the leader, calls lead, and resigns when lead returns. If leadership was lost while lead was
-// running, Elect campaigns again. Otherwise it returns lead's error.
+// running, Elect campaigns again. Otherwise it returns lead's error. The lock's history shows each term as it does for [Locks.Do].
 //
 // The context passed to lead is the lock's context: it is canceled when leadership is lost (see [Lock.Context]), and [FromContext]
 // returns the lock and thus its fencing token. Elect keeps campaigning while the cluster is unavailable. It stops when ctx is done or the

@@ -20,6 +20,7 @@ type Lock struct {
 	locks     []connection.Lock
 	tokens    []int64
 	grant     *reentrantGrant // nil unless acquired with a Reentrant
+	isReentry bool            // an earlier acquire of the same Reentrant obtained the grant
 	holdUntil time.Duration   // earliest release time, set by AtLeast; otherwise 0
 
 	releasedBy  atomic.Int32 // which release method was called first; 0 if neither

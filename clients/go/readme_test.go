@@ -54,7 +54,7 @@ func buildReadmePrograms(t *testing.T) (first, snippets string) {
 	t.Helper()
 	client, err := os.Getwd()
 	must(t, err)
-	names := []string{"first", "acquire", "wait", "job", "elect", "slot", "nested", "follow", "fake", "top-level"}
+	names := []string{"first", "acquire", "wait", "job", "elect", "slot", "nested", "follow", "goroutines", "fake", "top-level"}
 	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, checkout.Path(t, "docs/clients.md")), -1)
 	if len(blocks) != len(names) {
 		t.Fatalf("got %d code blocks, want %v", len(blocks), names)
@@ -109,7 +109,7 @@ func TestReadmeProgramsBehaveAsDocumented(t *testing.T) {
 	for _, name := range []string{"acquire", "top-level"} {
 		startProcess(t, snippets, name).waitFor(t, "result: <nil>")
 	}
-	for _, name := range []string{"wait", "job", "nested"} {
+	for _, name := range []string{"wait", "job", "nested", "goroutines"} {
 		startProcess(t, snippets, name).waitFor(t, "(?s)working.*result: <nil>")
 	}
 	startProcess(t, snippets, "job").waitFor(t, "report is not available: it is reserved for another ")

@@ -87,7 +87,9 @@ func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpe
 			names := strings.Join(spec.names(), ", ")
 			return nil, fmt.Errorf("leasehold: cannot re-enter %s with a shorter maximum hold: request it in the outermost acquire", names)
 		}
-		return g.enter(ctx, spec), nil
+		entry := g.enter(ctx, spec)
+		entry.isReentry = true
+		return entry, nil
 	}
 	return nil, nil
 }

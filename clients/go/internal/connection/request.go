@@ -23,6 +23,8 @@ type Request struct {
 	Token   int64
 	HasWait bool
 	Wait    time.Duration // long-poll duration: how long the node may delay its response
+
+	ExitStatus int // of the work under the locks; only for a release
 }
 
 // Params are the fields that all requests of a hold share.
@@ -54,6 +56,7 @@ func (r *Request) AppendBody(b []byte) []byte {
 	if r.HasWait {
 		b = strconv.AppendInt(append(b, `,"wait_ms":`...), r.Wait.Milliseconds(), 10)
 	}
+	b = appendOptionalInt(b, `,"exit_status":`, int64(r.ExitStatus))
 	return append(b, '}')
 }
 

@@ -46,6 +46,7 @@ type Hold struct {
 	isSettled     bool
 	isEndNotified bool
 	isStopped     bool     // the owner must stop its work, although the locks may still be held
+	isWorking     bool     // between BeginWork and EndWork
 	isBackground  bool     // registered in Client.releases
 	owner         Owner    // set by Claim
 	loss          error    // set once the locks are considered lost; renewals then stop
@@ -250,6 +251,9 @@ func (h *Hold) checkLoss(now time.Duration) bool {
 			outcome.Reason = "max_hold"
 		} else if m.state != Lost {
 			outcome.Reason = "expired"
+		}
+		if h.isWorking {
+			m.exitStatus = exitLost // an expiry sends the release at once, before the work ends
 		}
 		if h.loss = h.client.errors.Lost(h, outcome); h.owner != nil {
 			h.owner.OnStop(h.loss, now)

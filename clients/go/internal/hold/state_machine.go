@@ -3,6 +3,7 @@ package hold
 import (
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"leasehold/internal/connection"
@@ -65,6 +66,9 @@ type stateMachine struct {
 
 	// The work may still be running, but the locks are no longer renewed. They end at localDeadline without a release.
 	isLapsing bool
+
+	exitStatus      int  // reported by the release
+	omitsExitStatus bool // a node has rejected the exit status, as those before 0.3.0 do
 
 	addressCount int  // total number of IP addresses across all nodes
 	mayStart     bool // if false, the first request is postponed until waitDeadline
@@ -219,6 +223,10 @@ func (m *stateMachine) onResponse(number int, resp connection.Response, now time
 		isAccepted = m.onReleaseResponse(resp)
 	case resp.Status == http.StatusOK:
 		isAccepted = m.onHoldResponse(r, resp, now)
+	case r.ExitStatus != ExitSuccess && resp.Status == http.StatusBadRequest && strings.HasPrefix(resp.Message, "exit_status:"):
+		m.omitsExitStatus = true
+		m.inFlight, m.current, m.isReleaseSent, m.sendAt = nil, nil, false, now
+		return
 	case r == m.current && isFinal(&resp, m.requestKind()):
 		m.onRejection(resp, now)
 		return
@@ -304,6 +312,9 @@ func (m *stateMachine) startRequest(now time.Duration) *request {
 	r := &request{number: m.requestCount, Request: connection.Request{Path: connection.ReleasePath, Kind: m.requestKind(), ID: m.id, SentAt: now}}
 	if m.isReleasing {
 		m.isReleaseSent = true
+		if !m.omitsExitStatus {
+			r.ExitStatus = m.exitStatus
+		}
 	} else {
 		m.holdAttempts++
 		m.leaseEndsAt = now + m.ttl
