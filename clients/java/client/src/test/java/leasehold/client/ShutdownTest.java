@@ -14,6 +14,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executors;
 import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -99,12 +100,34 @@ class ShutdownTest {
                     worker.start();
                     isWorking.await();
                 }
+                case "draining-executor", "endless-executor" -> startExecutor();
+                case "waiting-hook" -> {
+                    // The hook ends only after the release, so it must not count as a user of the lock.
+                    var reader = Locks.fromEnvironment();
+                    Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+                        while (reader.get("orders").isHeld()) {
+                            Thread.yield();
+                        }
+                    }));
+                }
                 default -> {
                     System.in.read(); // Block until the test closes stdin.
                     System.out.println("still held: " + lock.isHeld());
                     lock.close();
                 }
             }
+        }
+
+        /** Starts a job that never touches the lock, and runs from the end of main until the test closes stdin. */
+        private static void startExecutor() {
+            var main = Thread.currentThread();
+            var jobs = Executors.newSingleThreadExecutor();
+            jobs.submit(() -> {
+                main.join();
+                System.out.println("works");
+                return System.in.read();
+            });
+            jobs.shutdown();
         }
     }
 
@@ -187,6 +210,34 @@ class ShutdownTest {
         start("endless-thread");
         assertEquals(0, program.waitFor());
         assertNotEquals(0, holderToken(observer, "orders"));
+    }
+
+    @Test
+    void lockOfEndedMainIsReleasedAfterExecutorHasDrained() throws Exception {
+        assertEquals("works", start("draining-executor").readLine());
+        long leaseMs = leaseMs();
+        program.toHandle().destroy();
+        waitUntil(() -> leaseMs() > leaseMs + 500);
+        program.getOutputStream().close();
+        program.waitFor();
+        assertEquals(0, holderToken(observer, "orders"));
+    }
+
+    @Test
+    void lockOfEndedMainIsLeftToExpireUnderRunningExecutor() throws Exception {
+        var output = start("endless-executor");
+        assertEquals("works", output.readLine());
+        program.toHandle().destroy();
+        assertEquals(143, program.waitFor());
+        assertNotEquals(0, holderToken(observer, "orders"));
+        assertTrue(output.readLine().contains("orders, which stays held until it is closed or its lease expires"));
+    }
+
+    @Test
+    void hookDoesNotKeepLockWhenMainReturns() throws Exception {
+        start("waiting-hook");
+        assertEquals(0, program.waitFor());
+        assertEquals(0, holderToken(observer, "orders"));
     }
 
     @Test

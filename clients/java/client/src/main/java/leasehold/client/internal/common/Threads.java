@@ -7,6 +7,7 @@ import java.util.Set;
 /** Distinguishes the application's threads from those of the JVM and of this library. */
 public final class Threads {
     private static final Set<String> JVM_GROUPS = Set.of("system", "InnocuousThreadGroup");
+    private static final String LAUNCHER_NAME = "DestroyJavaVM";
 
     private Threads() {}
 
@@ -40,6 +41,14 @@ public final class Threads {
         return thread instanceof Own own && !own.isInCallback;
     }
 
+    /**
+     * Returns whether this is the launcher's thread. It replaces the main thread when {@code main} returns, waits for
+     * all non-daemon threads, and then runs the shutdown hooks.
+     */
+    public static boolean isLauncher(Thread thread) {
+        return thread != null && thread.getName().equals(LAUNCHER_NAME);
+    }
+
     static void runCallback(Runnable task) {
         setInCallback(true);
         try {
@@ -57,6 +66,6 @@ public final class Threads {
 
     private static boolean belongsToApplication(Thread thread) {
         var group = thread.getThreadGroup();
-        return !isIdleOwn(thread) && group != null && !JVM_GROUPS.contains(group.getName());
+        return !isIdleOwn(thread) && !isLauncher(thread) && group != null && !JVM_GROUPS.contains(group.getName());
     }
 }

@@ -107,12 +107,13 @@ public final class GracefulShutdown implements Runnable {
         }
     }
 
+    /** Another hook may keep the JVM running after this one, so the lock can still be released after this message. */
     private static String describeExpiry(HoldHandle hold) {
         return "leasehold: exiting without releasing " + String.join(", ", hold.names())
-                + ", which stays held until its lease expires: "
                 + (hold.isInUse()
-                        ? "a thread may still be using it. Close the lock when its work ends, or raise shutdownGrace"
-                        : "no node has confirmed its release");
+                        ? ", which stays held until it is closed or its lease expires: a thread may still be using it. "
+                                + "Close the lock when its work ends, or raise shutdownGrace"
+                        : ", which may stay held until its lease expires: no node has confirmed its release yet");
     }
 
     /** Waits for Spring's shutdown hook, which finishes work that may still need locks, and then closes this client. */
@@ -127,16 +128,30 @@ public final class GracefulShutdown implements Runnable {
 
     /** Returns a test for one pass over the holds. Virtual threads cannot be listed, so a lock's users always count. */
     private static Predicate<HoldHandle> mayBeInUseAtExit() {
-        boolean isAlone = Threads.ofApplication().stream().noneMatch(GracefulShutdown::isRunning);
+        var others = Threads.ofApplication().stream()
+                .filter(GracefulShutdown::isRunning)
+                .toList();
+        // If the launcher began the shutdown, all non-daemon threads had ended, so any that run now belong to hooks.
+        boolean hasWorkers = !Threads.isLauncher(ShutdownHook.exitingThread())
+                && others.stream().anyMatch(thread -> !thread.isDaemon());
         return hold -> hold.isInUse()
                 && (hold.isScoped()
                         || hold.users().anyMatch(user -> isRunning(user) && !Threads.isIdleOwn(user))
-                        || !isAlone && !isMainOrExiting(hold.holderThread()));
+                        || !others.isEmpty() && !endsProgram(hold.holderThread(), hasWorkers));
     }
 
-    /** Java identifies the main thread only by its name. */
-    private static boolean isMainOrExiting(Thread thread) {
-        return thread != null && (thread.getName().equals("main") || thread.isAlive() && !isRunning(thread));
+    /**
+     * Returns whether the program ends with this thread, and with it the work under the thread's locks.
+     *
+     * <p>That holds for the exiting thread, and for the main thread unless it has left workers behind. A service may
+     * acquire a lock in {@code main}, start an executor, and return. On SIGTERM, that executor finishes its job under
+     * the lock, perhaps without ever touching it. Java identifies the main thread only by its name.
+     */
+    private static boolean endsProgram(Thread thread, boolean hasWorkers) {
+        if (thread == null) {
+            return false;
+        }
+        return thread.isAlive() ? !isRunning(thread) : thread.getName().equals("main") && !hasWorkers;
     }
 
     /** Returns whether a thread can still work. The exiting thread is blocked until the hooks have finished. */
