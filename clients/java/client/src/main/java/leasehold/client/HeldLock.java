@@ -14,6 +14,7 @@ import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.Hold;
 import leasehold.client.internal.hold.HoldHandle;
 import leasehold.client.internal.hold.Settings;
+import leasehold.client.internal.hold.TaskFailures;
 import leasehold.client.internal.selection.Constants;
 
 /**
@@ -24,6 +25,10 @@ import leasehold.client.internal.selection.Constants;
  */
 public final class HeldLock implements AutoCloseable {
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
+
+    static {
+        TaskFailures.setRecorder((lock, error) -> ((HeldLock) lock).recordFailure(error, false));
+    }
 
     private final Engine engine;
     private final HoldHandle handle;
@@ -159,6 +164,9 @@ public final class HeldLock implements AutoCloseable {
      * <p>Waits up to 3 s for a node to confirm the release, and then logs a warning and keeps retrying in the
      * background.
      *
+     * <p>The lock's history shows a success unless the lock was lost, because a try-with-resources statement does not
+     * pass on its exception. To record a failure, use {@link LockRequest#run}.
+     *
      * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
      */
     @Override
@@ -204,9 +212,10 @@ public final class HeldLock implements AutoCloseable {
 
     /**
      * Releases the lock after the task holding it has thrown. If the lock was lost, throws a {@link LockLostException}
-     * with the task's exception as its cause.
+     * with the task's exception as its cause. {@code isCancelled} means that the caller has cancelled the task.
      */
-    void closeAfterFailure(Throwable error) {
+    void closeAfterFailure(Throwable error, boolean isCancelled) {
+        recordFailure(error, isCancelled);
         if (error instanceof LockLostException || error instanceof Error) {
             isLossReported = true;
         }
@@ -215,6 +224,12 @@ public final class HeldLock implements AutoCloseable {
         } catch (LockLostException lost) {
             lost.initCause(error);
             throw lost;
+        }
+    }
+
+    private void recordFailure(Throwable error, boolean isCancelled) {
+        if (!Cancellations.isCancellation(error, isCancelled || handle.isStopRequested())) {
+            handle.markFailed();
         }
     }
 

@@ -157,6 +157,9 @@ public final class LockRequest {
      * Acquires the lock, runs the work on the calling thread, and releases the lock. The thread is interrupted if the
      * lock is lost.
      *
+     * <p>The lock's history shows a failure if the work throws or the lock is lost. Work that is interrupted, or that
+     * stops because the client is closing, has not failed.
+     *
      * @throws LockLostException if the lock was lost before the work finished; any exception from the work is the cause
      * @throws InterruptedException if the thread is interrupted for another reason
      */
@@ -174,7 +177,7 @@ public final class LockRequest {
         try {
             result = task.call(lock);
         } catch (Throwable error) {
-            lock.closeAfterFailure(error);
+            lock.closeAfterFailure(error, false);
             throw error;
         }
         lock.close();
@@ -311,7 +314,7 @@ public final class LockRequest {
                 var cause = failure instanceof CompletionException && failure.getCause() != null
                         ? failure.getCause()
                         : failure;
-                lock.closeAfterFailure(cause);
+                lock.closeAfterFailure(cause, result.isCancelled());
                 result.completeExceptionally(cause);
             }
         } catch (LockLostException lost) {

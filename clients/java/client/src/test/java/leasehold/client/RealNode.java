@@ -2,6 +2,9 @@ package leasehold.client;
 
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.Proxy;
+import java.net.URI;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.util.ArrayList;
@@ -17,6 +20,7 @@ import org.junit.jupiter.api.extension.ExtensionContext;
 /** Runs a node for a test class: the binary in {@code LEASEHOLD_BIN}, or else the checkout's debug build. */
 public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     private static final Pattern STARTED = Pattern.compile("node started .* client=(\\S+) .* http=(\\S+) ");
+    private static final Pattern EXIT_STATUS = Pattern.compile("\"exit_status\":(\\d+)");
 
     private final String binary = System.getenv().getOrDefault("LEASEHOLD_BIN", "../../../target/debug/leasehold");
     private final List<String> options;
@@ -84,6 +88,28 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     public void forceRelease(String name, long token, String note) throws Exception {
         start(List.of(binary, "force-release", "--endpoints=" + grpc, "--reason=" + note, name, Long.toString(token)))
                 .waitFor();
+    }
+
+    /** Waits for the release of a lock that has had one holder, and returns the exit status in its history. */
+    public int awaitExitStatus(String name) throws InterruptedException {
+        Conditions.waitUntil(() -> history(name).contains("\"reason\":\"released\""));
+        var status = EXIT_STATUS.matcher(history(name));
+        return status.find() ? Integer.parseInt(status.group(1)) : 0;
+    }
+
+    private String history(String name) {
+        try {
+            var connection =
+                    URI.create("http://" + http + "/v1/history").toURL().openConnection(Proxy.NO_PROXY);
+            connection.setDoOutput(true);
+            connection.setRequestProperty("Content-Type", "application/json");
+            connection.getOutputStream().write(("{\"name\":\"" + name + "\"}").getBytes(StandardCharsets.UTF_8));
+            try (var body = connection.getInputStream()) {
+                return new String(body.readAllBytes(), StandardCharsets.UTF_8);
+            }
+        } catch (IOException error) {
+            throw new UncheckedIOException(error);
+        }
     }
 
     private String log() {

@@ -10,6 +10,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.UUID;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.Lock;
 import leasehold.client.LockLostException;
 import leasehold.client.Locks;
@@ -17,6 +18,8 @@ import org.springframework.integration.support.locks.DistributedLock;
 import org.springframework.integration.support.locks.ExpirableLockRegistry;
 import org.springframework.integration.support.locks.LockRegistry;
 import org.springframework.integration.support.locks.RenewableLockRegistry;
+import org.springframework.integration.util.CheckedCallable;
+import org.springframework.integration.util.CheckedRunnable;
 import org.springframework.scheduling.TaskScheduler;
 
 /**
@@ -25,6 +28,8 @@ import org.springframework.scheduling.TaskScheduler;
  * <p>As Spring Integration expects, each lock is reentrant and owned by the thread that locked it. A lock is renewed
  * for as long as it is held, unless it is given an explicit TTL. If the lock was lost, {@code unlock} throws a
  * {@link LockLostException}, but see {@link #setConcurrentModificationOnLoss}.
+ *
+ * <p>If the task of an outermost {@code executeLocked} throws, the lock's history shows a failure.
  */
 public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>, RenewableLockRegistry<Lock> {
     private final Locks locks;
@@ -69,6 +74,30 @@ public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>,
         return lockFor(lockKey);
     }
 
+    @Override
+    public <E extends Throwable> void executeLocked(Object lockKey, CheckedRunnable<E> task)
+            throws E, InterruptedException {
+        executeLocked(lockKey, toCallable(task));
+    }
+
+    @Override
+    public <T, E extends Throwable> T executeLocked(Object lockKey, CheckedCallable<T, E> task)
+            throws E, InterruptedException {
+        return ExpirableLockRegistry.super.executeLocked(lockKey, reportingFailure(lockKey, task));
+    }
+
+    @Override
+    public <E extends Throwable> void executeLocked(Object lockKey, Duration waitTime, CheckedRunnable<E> task)
+            throws E, InterruptedException, TimeoutException {
+        executeLocked(lockKey, waitTime, toCallable(task));
+    }
+
+    @Override
+    public <T, E extends Throwable> T executeLocked(Object lockKey, Duration waitTime, CheckedCallable<T, E> task)
+            throws E, InterruptedException, TimeoutException {
+        return ExpirableLockRegistry.super.executeLocked(lockKey, waitTime, reportingFailure(lockKey, task));
+    }
+
     /**
      * Returns the fencing token of the current thread's lock for a key. Nested calls share one token. A leader gets
      * its token in {@code onGranted}, which runs in the thread that holds the lock.
@@ -111,6 +140,19 @@ public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>,
 
     RuntimeException toUnlockException(LockLostException lost) {
         return isConcurrentModificationOnLoss ? new ConcurrentModificationException(lost.getMessage(), lost) : lost;
+    }
+
+    private <T, E extends Throwable> CheckedCallable<T, E> reportingFailure(
+            Object lockKey, CheckedCallable<T, E> task) {
+        var lock = lockFor(lockKey);
+        return () -> lock.callTask(task);
+    }
+
+    private static <E extends Throwable> CheckedCallable<Void, E> toCallable(CheckedRunnable<E> task) {
+        return () -> {
+            task.run();
+            return null;
+        };
     }
 
     private synchronized void removeStaleEntries() {

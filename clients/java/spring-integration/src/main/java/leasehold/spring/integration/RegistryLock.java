@@ -10,7 +10,9 @@ import leasehold.client.Attempt;
 import leasehold.client.HeldLock;
 import leasehold.client.LockLostException;
 import leasehold.client.LockRequest;
+import leasehold.client.internal.hold.TaskFailures;
 import org.springframework.integration.support.locks.DistributedLock;
+import org.springframework.integration.util.CheckedCallable;
 
 /** A reentrant distributed lock that is owned by one thread at a time. */
 final class RegistryLock implements DistributedLock {
@@ -143,6 +145,18 @@ final class RegistryLock implements DistributedLock {
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
+    }
+
+    /** Calls a task that runs under this lock. If the outermost task throws, the release reports a failure. */
+    <T, E extends Throwable> T callTask(CheckedCallable<T, E> task) throws E {
+        try {
+            return task.call();
+        } catch (Throwable error) {
+            if (localLock.getHoldCount() == 1) {
+                TaskFailures.record(held, error);
+            }
+            throw error;
+        }
     }
 
     long token() {

@@ -44,6 +44,10 @@ public final class Hold {
     boolean isAwaitingRelease;
     /** Over plain HTTP, each long poll occupies a connection. */
     boolean mayLongPoll = true;
+    /** The exit status that a release reports, unless the locks were lost. */
+    int exitStatus = ExitStatus.SUCCESS;
+    /** The exit status that a release reports after a loss. */
+    int exitStatusAfterLoss = ExitStatus.SUCCESS;
 
     private final HoldSpec spec;
     private final Retries retries = new Retries();
@@ -86,6 +90,9 @@ public final class Hold {
     private long keepUntil;
     /** Whether a node has confirmed that the locks stay held until {@link #keepUntil}. */
     private boolean isKept;
+
+    /** Whether a node has rejected the exit status, as those before 0.3.0 do. */
+    private boolean omitsExitStatus;
 
     private boolean isReleaseSent;
     private boolean isReleaseConfirmed;
@@ -226,6 +233,12 @@ public final class Hold {
             if (hasEnded() ? onReleaseResponse(response.body()) : onHoldResponse(request, response.body(), now)) {
                 return "";
             }
+        } else if (rejectsExitStatus(response) && request.body().containsKey(ExitStatus.FIELD)) {
+            omitsExitStatus = true;
+            isReleaseSent = false;
+            inFlight.clear();
+            resendAt(now);
+            return "";
         } else if (request == current && response.verdict(requestKind()) == Response.Verdict.FINAL) {
             if (hasEnded()) {
                 finish(false);
@@ -351,6 +364,10 @@ public final class Hold {
         long wait = 0;
         if (isRelease) {
             body.put("id", spec.fields().get("id"));
+            int status = state == State.LOST && wasGranted() ? exitStatusAfterLoss : exitStatus;
+            if (status != ExitStatus.SUCCESS && !omitsExitStatus) {
+                body.put(ExitStatus.FIELD, status);
+            }
         } else {
             long ttl = hasEnded() ? Math.max(keepUntil - now, Settings.TTL_MIN.toNanos()) : spec.ttl();
             body.putAll(spec.fields());
@@ -513,6 +530,10 @@ public final class Hold {
         isReleaseConfirmed |= confirmed;
         inFlight.clear();
         current = null;
+    }
+
+    private static boolean rejectsExitStatus(Response response) {
+        return response.status() == 400 && response.body().string("message").startsWith(ExitStatus.FIELD + ":");
     }
 
     private static String reasonOr(Fields response, String defaultReason) {

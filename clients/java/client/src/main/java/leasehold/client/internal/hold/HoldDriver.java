@@ -107,6 +107,8 @@ final class HoldDriver {
         fields.put("id", HexFormat.of().formatHex(Entropy.bytes(16)));
         var withId = new HoldSpec(fields, spec.ttl(), spec.shouldWait(), spec.deadline(), spec.maxHold());
         hold = new Hold(withId, engine.clock.now());
+        // Any lock may be the resource of a try statement, so every loss counts as the failure of a task.
+        hold.exitStatusAfterLoss = ExitStatus.LOST;
     }
 
     /** Advances the state machine, and sets the timer for the next step. */

@@ -46,6 +46,7 @@ public final class HoldHandle {
     private Set<Thread> otherUsers;
 
     private volatile long releaseDelay;
+    private volatile int exitStatus = ExitStatus.SUCCESS;
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
     private volatile boolean isScoped;
@@ -216,6 +217,16 @@ public final class HoldHandle {
         driver.wake();
     }
 
+    /** Makes the release report that the work has failed. Call this before {@link #release}. */
+    public void markFailed() {
+        exitStatus = ExitStatus.FAILED;
+    }
+
+    /** Returns whether closing the client, or the JVM's shutdown, has asked the work to stop. */
+    public boolean isStopRequested() {
+        return isAbandoned;
+    }
+
     /** Like {@code release(0)}, but later holds on the same locks wait for the release to finish. */
     public void releaseInBackground() {
         // Queue this before the release becomes visible, so that it precedes any hold started in reaction to the
@@ -324,6 +335,7 @@ public final class HoldHandle {
         } else if (!isLockNeeded) {
             hold.release(now);
         }
+        hold.exitStatus = exitStatus; // Read after isLockNeeded, which is written last.
         return now;
     }
 
