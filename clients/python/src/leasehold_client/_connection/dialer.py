@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from contextlib import suppress
 from typing import Callable, Optional, Tuple
 
 from .._common.timeouts import with_timeout
@@ -20,12 +21,22 @@ class Dialer:
 
     async def connect(self) -> Stream:
         self.host.refresh()
-        node, sock = self.host.node, await with_timeout(self._connect_socket(), CONNECT_TIMEOUT_MS, "the connection attempt timed out")
+        node, attempt = self.host.node, asyncio.ensure_future(self._connect_socket())
+        try:
+            sock = await with_timeout(attempt, CONNECT_TIMEOUT_MS, "the connection attempt timed out")
+        except BaseException:
+            if attempt.done() and not attempt.cancelled() and not attempt.exception():  # It succeeded just before the cancellation.
+                attempt.result().close()
+            raise
         try:
             name = node.host.rstrip(".") if node.tls else None  # Certificates have no trailing dot.
             return await asyncio.open_connection(sock=sock, ssl=node.tls, server_hostname=name)
         except BaseException:
-            sock.close()
+            # The socket now belongs to a transport, and only that may close it. If a TLS handshake has completed just before the
+            # cancellation, the transport waits up to 30 s for the peer to end the session. The event loop would meanwhile reject every
+            # new socket that reuses the closed file descriptor. A shutdown keeps the descriptor, and makes the transport close it at once.
+            with suppress(OSError):
+                sock.shutdown(socket.SHUT_RDWR)
             raise
 
     async def _connect_socket(self) -> socket.socket:
