@@ -60,6 +60,21 @@ threading.Thread(target=lambda: (lost.is_set(), polled.set(), lost.wait(), print
 polled.wait()
 lock.acquire()
 """
+# The child reads the lock once a handler has run that comes after the client's, and in one order before that of `multiprocessing`.
+CHILD_PROGRAM = """
+import atexit, os, sys
+address, name, first_import = sys.argv[1:]
+__import__(first_import)
+reader, writer = os.pipe()
+if first_import == "multiprocessing.util":
+    atexit.register(os.write, writer, b"x")
+import leasehold_client, multiprocessing.util
+if first_import == "leasehold_client":
+    atexit.register(os.write, writer, b"x")
+locks = leasehold_client.Locks(address)
+locks.lock(name).acquire()
+multiprocessing.get_context("fork").Process(target=lambda: (os.read(reader, 1), print(locks.get(name).is_free))).start()
+"""
 FIRST_ACQUIRE_PROGRAM = """
 import sys
 from leasehold_client import Locks
@@ -143,6 +158,13 @@ class ForkTest(unittest.TestCase):
             self.run_in_child(child)
             self.assertFalse(lock.lost.is_set())
             self.assertEqual(self.locks.leader("orders").token, lock.token)
+
+    def test_exit_releases_only_after_multiprocessing_children_have_ended(self):
+        for first_import in ("multiprocessing.util", "leasehold_client"):
+            with self.subTest(first_import):
+                result = run_program(CHILD_PROGRAM, dev_node.address(), first_import, first_import)
+                self.assertEqual((result.stdout, result.stderr), ("False\n", ""))
+                self.assertTrue(Locks(dev_node.address()).get(first_import).is_free)
 
     def test_first_acquire_imports_no_module(self):
         """A child that is forked during an import in another thread would deadlock on that module."""

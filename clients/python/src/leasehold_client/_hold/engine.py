@@ -17,6 +17,7 @@ import weakref
 from contextlib import suppress
 from typing import Callable, Dict, Hashable, Iterable, Iterator, List, Protocol, Set
 
+from .._common.children import run_after_children
 from .._common.clock import system_clock
 from .._common.latch import Latch
 from .._common.mailbox import Mailbox
@@ -275,4 +276,5 @@ def _shutdown_at_exit() -> None:
 
 if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_abandon_inherited_engines)
-atexit.register(_shutdown_at_exit)
+# A child process may be doing the work under a lock.
+atexit.register(run_after_children, _shutdown_at_exit)
