@@ -151,6 +151,7 @@ class AsyncLock(BaseLock):
         self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]
     ) -> None:
         try:
+            self._end_block(error)
             self._skip_at_least(error)
             await self.release()
             self._raise_if_cut_short(error)

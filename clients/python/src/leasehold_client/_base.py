@@ -12,6 +12,7 @@ from ._actor import Actor, current_actor, current_task_actor, current_thread_act
 from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
 from ._client import BaseLocks
 from ._common.log import log
+from ._ending import is_failure
 from ._hold.hold import Hold
 from ._hold.loss_signal import LossSignal
 from ._hold.messages import UPGRADE_HINT
@@ -81,6 +82,8 @@ class BaseLock:
     def __del__(self) -> None:
         """Releases the lock if a signal handler raised just before `with` could release it. A lock from `acquire` stays held."""
         if self._is_with_block and self._hold and self._hold.is_in_use and (not self._reentry or self._reentry.leave(self._handle)):
+            if self._hold.is_block_running:
+                self._hold.end_block(has_failed=True)
             self._hold.release()
 
     def __reduce__(self) -> Tuple[object, ...]:
@@ -224,6 +227,12 @@ class BaseLock:
         if not hold.is_removed and hold.was_granted:
             self._warn(hold, f"the release of {self} is not confirmed: the lock may stay held until its lease expires")
 
+    def _end_block(self, error: Optional[BaseException]) -> None:
+        """Sets the exit status of the release, if this is the outermost block."""
+        hold = self._hold
+        if hold and (not self._reentry or self._reentry.is_outermost(self._handle)):
+            hold.end_block(is_failure(error, is_exiting=hold.is_stopped))
+
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
         """Releases the lock immediately if `error` is an interrupt, an exit or a cancellation."""
         if self._at_least and self._hold and not self._hold.is_background_release and error and not isinstance(error, Exception):
@@ -265,6 +274,7 @@ class BaseLock:
         timeout = None if self._timeout is None or self._timeout > TIMEOUT_S_MAX else self._timeout * 1000
         names = list(map(lock_name, self._names))
         hold = Hold(current_engine, cluster, body, names, self._ttl * 1000, timeout, self._max_hold * 1000)
+        hold.is_block_running = actor is not None
         hold.acquirer = (current_task_actor() or actor or current_actor()).number
         if self._client._on_lock is not None:
             hold.reporter = Reporter(current_engine, self._client._on_lock, names, hold.created_at)

@@ -52,5 +52,10 @@ class Reentry:
         """Returns whether the hold would stay in use after `leave(handle)`."""
         return self._handles not in ([], [handle])
 
+    def is_outermost(self, handle: object) -> bool:
+        """Returns whether `leave(handle)` would undo the earliest of the remaining acquires."""
+        handles = self._handles.copy()
+        return handles[:1] == [handle] and handle not in handles[1:]
+
     def has_entered(self, handle: object) -> bool:
         return handle in self._handles

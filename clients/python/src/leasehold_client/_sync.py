@@ -116,7 +116,7 @@ class Lock(BaseLock):
     """A lock that is renewed in the background until it is released. Any thread may release it.
 
     Leaving a `with` block raises LockLost if the lock was lost, unless the block raises something else. A release that no node has
-    confirmed after 3 s is logged, and retried in the background.
+    confirmed after 3 s is logged, and retried in the background. A block that raises or loses its lock is recorded as a failed run.
     """
 
     _lost: Optional[Loss] = None
@@ -164,6 +164,7 @@ class Lock(BaseLock):
 
     def __exit__(self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]) -> None:
         try:
+            self._end_block(error)
             self._skip_at_least(error)
             self.release()
             self._raise_if_cut_short(error)
@@ -181,9 +182,9 @@ class Lock(BaseLock):
         def locked(*args: Any, **kwargs: Any) -> Any:
             with self._copy_as(Lock) as lock, DecoratedCall(lock):
                 result = function(*args, **kwargs)
-            if inspect.iscoroutine(result):
-                result.close()
-                raise TypeError(f"{function} returns a coroutine, which would run without the lock: decorate the `async def` itself")
+                if inspect.iscoroutine(result):
+                    result.close()
+                    raise TypeError(f"{function} returns a coroutine, which would run without the lock: decorate the `async def` itself")
             return result
 
         return cast(Function, locked)

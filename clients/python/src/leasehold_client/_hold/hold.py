@@ -20,7 +20,7 @@ from .loss_signal import LossSignal
 from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, lock_lost
 from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
 from .reporter import Reporter
-from .state_machine import FAILED, HELD, LOST, MAX_HOLD, RELEASED, WAITING, StateMachine
+from .state_machine import FAILED, FAILED_STATUS, HELD, LOST, LOST_STATUS, MAX_HOLD, RELEASED, WAITING, StateMachine
 
 # A queued hold is lost for these reasons if the client was inactive for too long, as in a suspend. The wait then restarts.
 RESTART_REASONS = ("expired", "unknown")
@@ -42,6 +42,9 @@ class Hold:
     """How often the wait for a background release should have ended during a pause."""
     is_stopped = False
     """Whether the program is exiting, so that the wait or the work must end."""
+    is_block_running = False
+    """Whether a `with` block has acquired the locks, and has not ended."""
+    _exit_status = 0
 
     def __init__(
         self,
@@ -172,6 +175,14 @@ class Hold:
             raise exit_error()
         return self.error()
 
+    def end_block(self, has_failed: bool) -> None:
+        """Records the ending of the outermost `with` block for the release, unless the block has released the locks itself."""
+        if self.is_in_use:
+            # The exit makes `state` report a loss, too, but only to stop the work.
+            is_lost = self.state() == LOST and (self._is_expired or self._published_state[0] == LOST)
+            self._exit_status = LOST_STATUS if is_lost else FAILED_STATUS if has_failed else 0
+        self.is_block_running = False
+
     def release(self) -> None:
         """Releases the locks or cancels the wait. Returns immediately; `done` is set on completion."""
         self._release_at = -math.inf
@@ -254,12 +265,15 @@ class Hold:
     def _apply_user_flags(self) -> float:
         """Passes a pause, and an expiry or a release from user threads, to the state machine. Returns the current time."""
         now = self._engine.now()
+        # A user thread writes these in the opposite order, so a release is never seen without its status.
+        is_in_use, self._machine.is_block_running = self.is_in_use, self.is_block_running
+        self._machine.exit_status = self._machine.exit_status or self._exit_status
         if now > self._timer_at + PAUSE_MS:
             self._cancel_timer()
             self._machine.on_pause(now)
         if self._is_expired:
             self._machine.expire(now)
-        if not self.is_in_use and (now >= self._release_at or self._machine.is_lapsing):
+        if not is_in_use and (now >= self._release_at or self._machine.is_lapsing):
             self._machine.release(now)
         return now
 

@@ -15,6 +15,8 @@ from .._selection.responses import FINAL, NEW, ONGOING, RENEWAL, ErrorResponse
 
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
 MAX_HOLD = "max_hold"
+# The exit statuses of a block that has raised, and of one that has lost its lock.
+FAILED_STATUS, LOST_STATUS = 1, 76
 
 # The duration of a long poll: this fraction of the TTL, up to the maximum.
 LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX = 1 / 6, 10_000.0
@@ -51,6 +53,11 @@ class StateMachine:
         self._max_hold, self._max_hold_ends_at = max_hold, math.inf
         self.is_lapsing = False
         """Whether the maximum hold has passed, and the work may still be running. No request is sent until `release`."""
+        self.is_block_running = False
+        """Whether a `with` block is using the locks. The release after a loss does not wait for its end, and must report a failure."""
+        self.exit_status = 0
+        """Sent with the release, unless it is 0 or a node has rejected it."""
+        self._is_status_rejected = False
         self.failure: Optional[Failure] = None
         """The highest-ranked failure since the last successful response."""
         self.address_count = 1
@@ -186,7 +193,10 @@ class StateMachine:
         if status == 200 and self._apply_response(request, response, now):
             return
         error = ErrorResponse(status, body)
-        if request is self.current and self.state != HELD and error.classify(request.kind)[0] == FINAL:
+        if "exit_status" in request.body and error.reason == "INVALID_FIELD":  # From a node before 0.3.0.
+            self._is_status_rejected = True
+            self.on_interruption(number, now)
+        elif request is self.current and self.state != HELD and error.classify(request.kind)[0] == FINAL:
             self._apply_final_error(error.reason, response, now)
         else:
             self.on_failure(number, Failure(request.node, str(error), RANK_BAD_RESPONSE), now)
@@ -235,6 +245,8 @@ class StateMachine:
                 is_long_poll = self.is_node_responsive and self.may_long_poll and not self._is_state_stale
                 wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if is_long_poll else 0.0
                 body["wait_ms"] = int(wait)
+        elif self.exit_status and not self._is_status_rejected:
+            body["exit_status"] = self.exit_status
         kind = RENEWAL if self.state == HELD else NEW if self.state == WAITING and not self.has_response else ONGOING
         request = Request(self._request_count, kind, self._path, body, now, wait, now + wait + self._response_timeout, "")
         self.current = self.in_flight[request.number] = request
@@ -322,6 +334,8 @@ class StateMachine:
             self._end(FAILED, reason, now, response, release=self._attempt_count > 1)
 
     def _end(self, state: str, reason: str, now: float, response: Optional[Mapping[str, object]] = None, release: bool = True) -> None:
+        if state == LOST and self.tokens and self.is_block_running:
+            self.exit_status = LOST_STATUS
         self.state, self.reason = state, reason
         if response is not None:
             self.response = response
