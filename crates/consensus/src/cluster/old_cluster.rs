@@ -15,9 +15,9 @@ use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
 
 use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, PeerResponses};
-use crate::cluster::restore::RestoreBlocker;
+use crate::cluster::restore::{RestoreBlocker, is_in_backed_up_cluster};
 use crate::storage::backup::Backup;
-use crate::storage::stop_marker::{self, StopMarker};
+use crate::storage::seen_serving;
 use crate::transport::Transport;
 use crate::types::{RaftId, StartError, StopReason};
 
@@ -40,10 +40,6 @@ impl OldMembers {
     }
 }
 
-fn is_in_backed_up_cluster(response: &pb::IdentifyResponse, backup: &Backup) -> bool {
-    response.cluster_id == Some(backup.cluster.to_string())
-}
-
 /// Returns the peer address of the leader that the responding node is in contact with.
 fn leader_address(response: &pb::IdentifyResponse) -> Option<&str> {
     let leader = response.members.iter().find(|member| Some(member.node_id) == response.leader)?;
@@ -52,8 +48,8 @@ fn leader_address(response: &pb::IdentifyResponse) -> Option<&str> {
 
 /// Returns why nothing may be restored into `data_dir`, if a node has recorded a sighting there.
 pub(super) fn read_sighting(data_dir: &std::path::Path) -> Result<Option<String>, StartError> {
-    let path = stop_marker::path(data_dir, StopMarker::SeenServing);
-    Ok(stop_marker::read(data_dir, StopMarker::SeenServing)?.map(|sighting| {
+    let path = seen_serving::path(data_dir);
+    Ok(seen_serving::read(data_dir)?.map(|sighting| {
         format!(
             "{sighting}, and a restore would shut it down. To rehearse a restore, set rehearse-from instead. If that \
              cluster is lost for good, delete {} (on Kubernetes, delete this pod with its volume claim)",
@@ -65,10 +61,11 @@ pub(super) fn read_sighting(data_dir: &std::path::Path) -> Result<Option<String>
 impl Bootstrap {
     /// Returns the step to take instead of restoring `backup`, if its cluster is running or was seen serving elsewhere.
     pub(super) async fn check_old_cluster(&self, backup: &Backup, peers: &PeerResponses) -> Option<BootstrapStep> {
-        self.try_check_old_cluster(backup, peers)
-            .await
-            .map(|reason| reason.map(BootstrapStep::Blocked))
-            .unwrap_or_else(|error| Some(BootstrapStep::Rejected(StopReason::Fatal(error))))
+        match self.try_check_old_cluster(backup, peers).await {
+            Ok(None) => None,
+            Ok(Some(reason)) => Some(BootstrapStep::Blocked(reason)),
+            Err(error) => Some(BootstrapStep::Rejected(StopReason::Fatal(error))),
+        }
     }
 
     async fn try_check_old_cluster(&self, backup: &Backup, peers: &PeerResponses) -> Result<Option<String>, String> {
@@ -85,7 +82,7 @@ impl Bootstrap {
             return Ok(old.blocker().map(|blocker| blocker.to_string()));
         };
         let sighting = format!("the backup's cluster {} was seen serving at {address}", backup.cluster);
-        stop_marker::write(data_dir, StopMarker::SeenServing, &sighting)
+        seen_serving::write(data_dir, &sighting)
             .map_err(|error| format!("{sighting}, but that cannot be recorded: {error}"))?;
         recorded()
     }

@@ -89,18 +89,24 @@ pub(super) fn take_restoring_nodes(responses: &mut PeerResponses) -> BTreeSet<No
     restoring_nodes
 }
 
+pub(super) fn is_in_backed_up_cluster(response: &pb::IdentifyResponse, backup: &Backup) -> bool {
+    response.cluster_id == Some(backup.cluster.to_string())
+}
+
 /// Returns the id of the cluster that the peers have already restored, if any.
 pub(super) fn find_restored_cluster<'a>(
     backup: Option<&Backup>,
     peers: &BTreeMap<NodeNumber, String>,
     responses: &'a PeerResponses,
 ) -> Result<Option<&'a str>, RestoreBlocker> {
-    let lost = backup.map(|backup| backup.cluster.to_string());
-    if let Some((node, _)) = responses.iter().find(|(_, response)| lost.is_some() && response.cluster_id == lost) {
+    if let Some(backup) = backup
+        && let Some((node, _)) = responses.iter().find(|(_, response)| is_in_backed_up_cluster(response, backup))
+    {
         return Err(RestoreBlocker::StillRunning { node: *node, address: peers[node].clone() });
     }
     let member = responses.iter().find_map(|(node, response)| Some((*node, response.cluster_id.as_deref()?)));
     let Some((node, cluster)) = member else { return Ok(None) };
+    let lost = backup.map(|backup| backup.cluster.to_string());
     if lost.is_none_or(|lost| responses.values().any(|response| response.replaced.contains(&lost))) {
         return Ok(Some(cluster));
     }

@@ -214,7 +214,7 @@ impl RaftInstance {
         }
         self.stop_with(match marker {
             StopMarker::Diverged => StopReason::Diverged(message),
-            StopMarker::Retired | StopMarker::SeenServing => StopReason::Identity(message),
+            StopMarker::Retired => StopReason::Identity(message),
             StopMarker::LogConflict => StopReason::LogConflict(message),
         });
     }

@@ -12,6 +12,7 @@ pub(crate) mod log;
 pub(crate) mod move_aside;
 pub(crate) mod past_addresses;
 pub(crate) mod remedy;
+pub(crate) mod seen_serving;
 pub(crate) mod stop_marker;
 
 pub(crate) use backend::disk_space;

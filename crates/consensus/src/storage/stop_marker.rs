@@ -18,8 +18,6 @@ pub(crate) enum StopMarker {
     Retired,
     /// The cluster has continued without this node's last entries. The next start moves the data aside.
     LogConflict,
-    /// The cluster that this node was to restore has been seen serving. This prevents only a restore.
-    SeenServing,
 }
 
 impl StopMarker {
@@ -28,7 +26,6 @@ impl StopMarker {
             Self::Diverged => ("diverged", *b"LHDIVERG"),
             Self::Retired => ("retired", *b"LHRETIRE"),
             Self::LogConflict => ("outrun", *b"LHOUTRUN"),
-            Self::SeenServing => ("seen-serving", *b"LHSERVES"),
         }
     }
 }
