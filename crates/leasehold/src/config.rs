@@ -260,6 +260,7 @@ impl Settings {
         if let Some(Err(problem)) = &node.bootstrap_from {
             warnings.push(format!("{}: {problem}. This node cannot restore the cluster", node.backup_setting()));
         }
+        warnings.extend(tokens_without_tls_warning(&node).filter(|_| security.is_none()));
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
         let host_names = [encryption.host_names(own_addresses), vec![leasehold_cli_support::os::hostname()]].concat();
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
@@ -303,6 +304,21 @@ impl Settings {
 fn read_backup(path: &Path) -> Result<Backup, String> {
     let backup = settings::read_text(path).and_then(|text| Backup::parse(&text).map_err(|error| error.to_string()));
     backup.map_err(|problem| format!("{}: {problem}", display_path(path)))
+}
+
+/// Returns the warning for a node without TLS, if it has a backup of a cluster that requires tokens.
+fn tokens_without_tls_warning(node: &NodeOptions) -> Option<String> {
+    let (setting, backup) = match &node.restore {
+        Some(restore) => ("restore", restore.backup.as_ref()?),
+        None => (node.backup_setting(), node.bootstrap_from.as_ref()?.as_ref().ok()?),
+    };
+    backup.access_required.then(|| {
+        format!(
+            "{setting}: the backup requires tokens, but this node has no TLS. The restored cluster would reject every \
+             command without a token, and tokens would not be encrypted: set secret-file (generate one with `leasehold \
+             secret`)"
+        )
+    })
 }
 
 /// Returns the restore options, or `None` if no restore is requested.
