@@ -195,6 +195,10 @@ async fn member_above_a_voters_size_still_rejoins_with_an_empty_data_directory()
     let (mut cluster, files) = SizeFiles::start_cluster(3).await;
     // Node 2 removes nobody, because it is above this size itself.
     files.write([2], 1);
+    // A running node may not read the file until after node 3 has rejoined. A starting node reads it at once.
+    cluster.stop(2).await;
+    cluster.restart(2).await;
+    cluster.wait_until_ready(2).await;
     cluster.wipe([3]).await;
     cluster.restart(3).await;
     cluster.wait_until_ready(3).await;

@@ -65,6 +65,13 @@ async fn end_grace_period(cluster: &Cluster) {
     }
 }
 
+/// Waits until the node reports `problem`, and asserts that it neither forms nor joins a cluster in the next rounds.
+async fn assert_stays_without_cluster(cluster: &Cluster, id: u64, problem: &str) {
+    cluster.wait_for_problem(id, problem).await;
+    tokio::time::sleep(SEVERAL_ROUNDS).await;
+    assert_eq!(cluster.nodes[&id].state().cluster(), None, "node {id} after {problem:?}");
+}
+
 async fn is_called_rehearsal(cluster: &Cluster, id: u64) -> bool {
     cluster.nodes[&id].status().await.advice.is_some_and(|advice| advice.contains("this cluster is a rehearsal"))
 }
@@ -87,8 +94,7 @@ async fn restore_that_has_seen_its_cluster_serving_elsewhere_forms_nothing_until
         stop_all(&mut production.cluster).await;
         second.stop(1).await;
         start_all(&mut second).await;
-        tokio::time::sleep(SEVERAL_ROUNDS).await;
-        second.wait_for_problem(1, SEEN_SERVING).await;
+        assert_stays_without_cluster(&second, 1, SEEN_SERVING).await;
         start_all(&mut production.cluster).await;
         production.assert_unharmed().await;
 
@@ -133,9 +139,7 @@ async fn rehearsal_with_the_peers_of_the_original_does_not_join_it() {
     production.cluster.wipe([3]).await;
     set_backup(&mut production.cluster, &production.backup, true);
     production.cluster.restart(3).await;
-    tokio::time::sleep(SEVERAL_ROUNDS).await;
-    production.cluster.wait_for_problem(3, "does not belong to this rehearsal").await;
-    assert_eq!(production.cluster.nodes[&3].state().cluster(), None);
+    assert_stays_without_cluster(&production.cluster, 3, "does not belong to this rehearsal").await;
 
     // On a node that has data, the setting has no effect.
     production.cluster.stop(2).await;
@@ -153,8 +157,7 @@ async fn real_restore_does_not_start_with_a_peer_that_is_set_to_rehearse() {
         set_backup(&mut cluster, &backup, id == 3);
         cluster.restart(id).await;
     }
-    cluster.wait_for_problem(1, "that node belongs to a rehearsal").await;
-    assert_eq!(cluster.nodes[&1].state().cluster(), None);
+    assert_stays_without_cluster(&cluster, 1, "that node belongs to a rehearsal").await;
 }
 
 #[tokio::test]
