@@ -54,10 +54,12 @@ node_count() {
     cat "$dir/nodes"
 }
 
-# Prints the address of every node, with the port that function $1 returns.
+# Prints the address of every node, with the port that function $1 returns. Function $2, if any, selects the nodes.
 addresses() {
     local i list=""
-    for ((i = 1; i <= $(node_count); i++)); do list="$list${list:+,}127.0.0.1:$("$1" "$i")"; done
+    for ((i = 1; i <= $(node_count); i++)); do
+        ! "${2:-true}" "$i" || list="$list${list:+,}127.0.0.1:$("$1" "$i")"
+    done
     echo "$list"
 }
 
@@ -185,10 +187,8 @@ kill_node() {
 # Runs `cluster status` on the nodes that reach a majority, if there are any. A leader that is cut off still reports
 # itself as the leader for a while.
 cluster_status() {
-    local i list=""
-    for ((i = 1; i <= $(node_count); i++)); do
-        ! reaches_majority "$i" || list="$list${list:+,}127.0.0.1:$(client_port "$i")"
-    done
+    local list
+    list=$(addresses client_port reaches_majority)
     "$(binary)" cluster status --endpoints "${list:-$(endpoints)}" "$@"
 }
 

@@ -4,8 +4,7 @@ use std::process::Output;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_testkit::clock::Moment;
-use leasehold_testkit::cluster::leasehold_binary;
+use leasehold_testkit::cluster::{eventually, leasehold_binary};
 use serde_json::Value;
 
 use crate::cluster_script::ClusterScript;
@@ -42,14 +41,6 @@ fn ensure_cut_off(script: &ClusterScript, node: u16) -> Result<()> {
 
 fn await_all_nodes(script: &ClusterScript) -> Result<()> {
     (1..=3).try_for_each(|node| json_from(script, node, "get probe").map(drop))
-}
-
-fn wait_until(what: &str, mut condition: impl FnMut() -> Result<bool>) -> Result<()> {
-    let start = Moment::now();
-    while !condition()? {
-        ensure!(start.elapsed() < CONDITION_TIMEOUT, "timed out waiting until {what}");
-    }
-    Ok(())
 }
 
 fn ensure_fails(script: &ClusterScript, line: &str, code: i32, message: &str) -> Result<()> {
@@ -122,22 +113,24 @@ fn cut_affects_one_link_and_isolated_group_stays_connected() -> Result<()> {
     ensure_cut_off(&script, 3)
 }
 
-#[test]
-fn delay_shows_in_round_trips_and_clock_raises_tokens_for_good() -> Result<()> {
+#[tokio::test]
+async fn delay_shows_in_round_trips_and_clock_raises_tokens_for_good() -> Result<()> {
     let script = ClusterScript::new()?;
     script.run_ok(&["up"])?;
     await_all_nodes(&script)?;
     script.run_ok(&["delay", "2", "200ms"])?;
-    wait_until("node 2 reports a round trip of twice the delay", || {
-        let status = json_from(&script, 1, "cluster status")?;
-        let mut trips = status["nodes"][1]["round_trips"].as_array().into_iter().flatten();
-        Ok(trips.any(|trip| trip["micros"].as_u64() >= Some(400_000)))
-    })?;
+    let reports_delay = || async {
+        let status = json_from(&script, 1, "cluster status").ok()?;
+        let trips = status["nodes"][1]["round_trips"].as_array()?;
+        trips.iter().any(|trip| trip["micros"].as_u64() >= Some(400_000)).then_some(())
+    };
+    eventually(CONDITION_TIMEOUT, "node 2 reports a round trip of twice the delay", reports_delay).await?;
     script.run_ok(&["heal"])?;
     // Tokens count 2^20 for each second.
     let raised = new_token(&script, 1)? + (86_400 << 20) / 2;
     script.run_ok(&["clock", "1,2,3", "+1d"])?;
-    wait_until("the tokens follow the clocks", || Ok(new_token(&script, 1)? > raised))?;
+    let raised_token = || async { new_token(&script, 1).ok().filter(|token| *token > raised) };
+    eventually(CONDITION_TIMEOUT, "the tokens follow the clocks", raised_token).await?;
     script.run_ok(&["heal"])?;
     ensure!(new_token(&script, 1)? > raised);
     Ok(())
