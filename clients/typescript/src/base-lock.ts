@@ -1,4 +1,5 @@
 import type { Lock } from "./api.js";
+import { isTimeout } from "./common/abort.js";
 import { LockLostError } from "./common/errors.js";
 import type { Grant, Mode } from "./common/grant.js";
 
@@ -20,6 +21,10 @@ export abstract class BaseLock implements Lock {
   abstract createError(): Error;
   /** Throws if the lock was lost before the work ended. */
   abstract throwIfLostInUse(): void;
+  /** Marks the start of a callback that owns the release. A loss from now until {@link endWork} is reported as its failure. */
+  abstract startWork(): void;
+  /** Sets the exit status of the release. docs/reference/clients.md has the rule. */
+  abstract endWork(hasFailed: boolean): void;
 
   get name(): string {
     return this.grants[0].name;
@@ -59,11 +64,18 @@ export abstract class BaseLock implements Lock {
 
   /** Releases the locks at the end of an `await using` block. Throws a {@link LockLostError} if they were lost earlier. */
   async [Symbol.asyncDispose](): Promise<void> {
+    // JavaScript does not pass the block's error, so only a loss can be reported.
+    this.endWork(false);
     await this.release();
     // If `check` has thrown, that error is already propagating. Throwing again would wrap it in a SuppressedError, which callers do not
     // expect.
     if (!this.#hasCheckThrown) this.throwIfLostInUse();
   }
+}
+
+/** Returns whether work has ended with `error` because its caller aborted `signal`. A timeout is a failure instead. */
+export function isCancellation(error: unknown, signal: AbortSignal | undefined): boolean {
+  return signal?.aborted === true && !isTimeout(signal) && (error === signal.reason || isAbortError(error, signal.reason));
 }
 
 /**

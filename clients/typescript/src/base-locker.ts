@@ -1,5 +1,5 @@
 import type { Lock, Locker } from "./api.js";
-import type { BaseLock } from "./base-lock.js";
+import { type BaseLock, isCancellation } from "./base-lock.js";
 import type { LockOptions, WaitingOptions, Wanted } from "./lock-options.js";
 
 /** Implements `request` on top of `acquire`, whose locks must extend {@link BaseLock}. */
@@ -15,15 +15,19 @@ export abstract class BaseLocker implements Locker {
     optionsOrWork: LockOptions | ((lock: Lock) => T),
     trailingWork?: (lock: Lock) => T,
   ): Promise<Awaited<T>> {
-    const [options, work] = typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, trailingWork];
+    const [options, work]: [LockOptions, typeof trailingWork] =
+      typeof optionsOrWork === "function" ? [{}, optionsOrWork] : [optionsOrWork, trailingWork];
     if (typeof work !== "function") throw new TypeError("request: missing the callback to run while the lock is held");
     const lock = (await this.acquire(locks, options)) as BaseLock | null;
     // The lock is null only with `ifAvailable`, and that overload's callback accepts null.
     if (lock === null) return await work(lock as unknown as Lock);
     let result: Awaited<T>;
+    lock.startWork();
     try {
       result = await work(lock);
+      lock.endWork(false);
     } catch (error) {
+      lock.endWork(!isCancellation(error, options.signal));
       throw lock.translateError(error);
     } finally {
       await lock.release();

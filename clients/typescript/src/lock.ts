@@ -67,6 +67,14 @@ export class HeldLock extends BaseLock {
     if (!this.#wasHeldUntilWorkEnded && this.#renewer.state.kind === "lost") throw this.#loss;
   }
 
+  startWork(): void {
+    this.#renewer.startWork();
+  }
+
+  endWork(hasFailed: boolean): void {
+    this.#renewer.endWork(hasFailed && !this.#isReleasedInBackground);
+  }
+
   get #atLeastLeftMs(): number {
     if (this.#holdUntil === 0 || this.#renewer.state.kind !== "held") return 0;
     // A timeout limits only queueing.

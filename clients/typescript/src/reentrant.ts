@@ -55,7 +55,7 @@ export class ReentrantLocker extends BaseLocker {
     held.count += 1;
     this.#held.add(held);
     const grants = names.flatMap((name) => held.lock.grants.filter((grant) => grant.name === name)) as [Grant, ...Grant[]];
-    return new ReentrantLock(held.lock, grants, () => {
+    return new ReentrantLock(held.lock, grants, held.count === 1, () => {
       held.count -= 1;
       if (held.count === 0) this.#held.delete(held);
       return held.count;
@@ -72,14 +72,17 @@ function covers(held: NamedMode, wanted: NamedMode): boolean {
 /** One entry into a lock. Releasing it repeatedly decrements the count only once. */
 class ReentrantLock extends BaseLock {
   readonly #lock: BaseLock;
+  /** Only the work of the outermost entry sets the exit status. */
+  readonly #isOutermost: boolean;
   readonly #decrement: () => number;
   /** The number of other entries that remained when this one was released. */
   #remaining: number | undefined;
   #wasHeldAtRelease = false;
 
-  constructor(lock: BaseLock, grants: readonly [Grant, ...Grant[]], decrement: () => number) {
+  constructor(lock: BaseLock, grants: readonly [Grant, ...Grant[]], isOutermost: boolean, decrement: () => number) {
     super(grants);
     this.#lock = lock;
+    this.#isOutermost = isOutermost;
     this.#decrement = decrement;
   }
 
@@ -109,6 +112,14 @@ class ReentrantLock extends BaseLock {
 
   throwIfLostInUse(): void {
     if (this.#remaining === 0 || !this.#wasHeldAtRelease) this.#lock.throwIfLostInUse();
+  }
+
+  startWork(): void {
+    if (this.#isOutermost) this.#lock.startWork();
+  }
+
+  endWork(hasFailed: boolean): void {
+    if (this.#isOutermost) this.#lock.endWork(hasFailed);
   }
 
   /** Returns whether this was the last entry. */

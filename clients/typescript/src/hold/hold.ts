@@ -53,6 +53,8 @@ const RENEWAL_DELAY_MAX_MS = 1_000;
 const RETRY_DELAY_MS = 50;
 /** Maximum number of requests in flight. */
 const PENDING_MAX = 4;
+/** The exit statuses of work that has thrown, and of work that has lost its lock. */
+const [FAILED_STATUS, LOST_STATUS] = [1, 76];
 const WAITING: State = { kind: "waiting" };
 const RELEASED: State = { kind: "released" };
 const UNREACHABLE: State = { kind: "failed", reason: "unreachable", message: "" };
@@ -102,6 +104,11 @@ export class Hold {
   #pauseCount = 0;
   /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
   #isStateStale = false;
+  /** Sent with the release, unless it is 0 or a node has rejected it. */
+  #exitStatus = 0;
+  #isStatusRejected = false;
+  /** Whether a callback is using the locks. The release after a loss does not wait for its end, and must report a failure. */
+  #isWorkRunning = false;
   /** Whether the maximum hold has passed, and the work may still be running. No request is sent until {@link release}. */
   isLapsing = false;
   addressCount = 1;
@@ -185,6 +192,18 @@ export class Hold {
     } else if (now >= this.#clusterExpiryAt && (this.#hasAttemptedRelease || this.isLapsing) && !this.#current) {
       this.#finish();
     }
+  }
+
+  startWork(): void {
+    this.#isWorkRunning = true;
+  }
+
+  /** Records the ending of the work for the release, unless the work has released the locks itself. */
+  endWork(hasFailed: boolean, now: number): void {
+    this.checkDeadlines(now);
+    this.#isWorkRunning = false;
+    if (this.isLapsing) this.#exitStatus = LOST_STATUS;
+    else if (hasFailed && this.#state.kind === "held") this.#exitStatus = FAILED_STATUS;
   }
 
   /** Releases the locks, or cancels the wait for them. */
@@ -297,12 +316,17 @@ export class Hold {
     this.#hasAttemptedRelease = this.#isReleasing;
     const call = this.#isReleasing ? "release" : "hold";
     const waitMs = this.#isReleasing ? undefined : this.#waitMs;
-    const body = this.#isReleasing ? `{"id":"${this.#spec.fields.id}"}` : this.#nextHoldBody(now, waitMs);
+    const body = this.#isReleasing ? this.#releaseBody : this.#nextHoldBody(now, waitMs);
     const timeoutAt = now + (waitMs ?? 0) + this.#responseTimeoutMs;
     this.#current = { call, body, kind: this.#kind, waitMs: waitMs ?? 0, sentAt: now, timeoutAt, url: "" };
     this.#pending =
       this.#pending.length === 0 || !this.mayLongPoll ? [this.#current] : [...this.#pending, this.#current].slice(-PENDING_MAX);
     return this.#current;
+  }
+
+  get #releaseBody(): string {
+    const status = this.#exitStatus === 0 || this.#isStatusRejected ? "" : `,"exit_status":${this.#exitStatus}`;
+    return `{"id":"${this.#spec.fields.id}"${status}}`;
   }
 
   /** The `wait_ms` of the next hold request. It is 0 until the node has responded, so that a hung node is detected quickly. */
@@ -323,7 +347,12 @@ export class Hold {
   }
 
   #applyError(request: Attempt, response: Response, now: number): void {
-    if (request !== this.#current || classify(response, this.#kind).verdict !== "final") {
+    const hasStatus = request.call === "release" && request.body.includes('"exit_status"');
+    if (hasStatus && stringField(response.body, "reason") === "INVALID_FIELD") {
+      // From a node before 0.3.0.
+      this.#isStatusRejected = true;
+      this.onInterruption(request, now);
+    } else if (request !== this.#current || classify(response, this.#kind).verdict !== "final") {
       this.onFailure(request, failureOfResponse(response), now);
     } else if (this.#isReleasing) {
       this.#finish();
@@ -428,6 +457,8 @@ export class Hold {
   }
 
   #end(state: State, now: number, needsRelease = true): void {
+    // A page that closes stops its work with the reason `released`, which is no failure.
+    if (this.#isWorkRunning && state.kind === "lost" && state.reason !== "released") this.#exitStatus = LOST_STATUS;
     this.#state = state;
     this.#pending = [];
     this.#sendAgainAt(now);

@@ -189,6 +189,15 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     return confirmation;
   }
 
+  startWork(): void {
+    this.#hold.startWork();
+  }
+
+  /** Sets the exit status of the release, which must follow. */
+  endWork(hasFailed: boolean): void {
+    this.#hold.endWork(hasFailed, this.#readClock());
+  }
+
   /** Cancels the acquire, and releases the locks if they were already granted. */
   cancel(): void {
     this.#hold.release(this.#context.clock.now());
