@@ -21,8 +21,19 @@ OUTPUTS = [
     "paying with token N\n",
     "withdrawing\n",
     "granted jobs/a\n",
+    "exporting orders\n",
     "",
 ]
+# Replaces the work in the example under "Shutdown". It continues until the main thread has handled two signals or has left the block.
+SIGNALED_WORK = """
+        import threading, time
+        for _ in range(2):
+            globals()["is_stopping"] = False
+            signal.pthread_kill(threading.main_thread().ident, signal.SIGTERM)
+            while not is_stopping and lock.left:
+                time.sleep(0.005)
+        print("held" if Locks().leader("signaled") else "free")
+"""
 # Commits only this client to a bare repository, and has git use that in place of the README's URL.
 INSTALL_SCRIPT = """
 python="$1" checkout="$2" repository="$PWD/leasehold.git"
@@ -52,6 +63,13 @@ class ReadmeTest(unittest.TestCase):
                 output, _ = program.communicate(timeout=60)
                 self.assertEqual(program.returncode, 0)
                 self.assertEqual(re.sub(r"token \d+", "token N", output), expected)
+
+    def test_shutdown_example_keeps_the_lock_while_its_pool_works(self):
+        (example,) = re.findall(r"### Shutdown.*?```python\n(.*?)```", README.read_text(encoding="utf-8"), re.S)
+        program = example.replace('        print("exporting", part)\n', SIGNALED_WORK).replace('"exports"', '"signaled"')
+        environment = {**os.environ, "LEASEHOLD_HTTP": dev_node.address()}
+        result = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, timeout=60)
+        self.assertEqual((result.returncode, result.stdout, result.stderr), (143, "held\n", ""))
 
     def test_install_command_works_with_a_bare_repository(self):
         (command,) = re.findall(r"^pip install .*", README.read_text(encoding="utf-8"), re.M)
