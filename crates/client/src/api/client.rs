@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, join3};
 use leasehold_proto::v1::Revision;
 
 use crate::actor::Actor;
@@ -22,6 +22,7 @@ use crate::connection::resumable_watch::ResumableWatch;
 use crate::error::Error;
 use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};
 use crate::hold::client_core::ClientCore;
+use crate::hold::guard_core::EXIT_STATUS_LOST;
 use crate::hold::inner::ClientInner;
 use crate::hold::session::SessionCore;
 use crate::ids::SessionId;
@@ -221,17 +222,23 @@ impl Client {
         let sessions = sessions.iter().filter_map(Weak::upgrade).filter(is_unused);
         let closing = sessions.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
         let mut own_leases = inner.renewer.take_own_leases();
-        own_leases.extend(inner.task_locks.leases_past_max_hold());
-        own_leases.retain(|lease| !in_use.contains(&lease.id));
+        own_leases.retain(|lease| !in_use.contains(&lease.id) && !lease.is_past_max_hold());
         let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
-        let all = with_timeout(inner.time_until(deadline), join(join_all(closing), join_all(closing_own))).await;
+        // Closing these leases would record a success.
+        let mut overdue = inner.task_locks.past_max_hold();
+        overdue.retain(|held| !in_use.contains(&held.lease.id));
+        let releasing = overdue.iter().map(|held| async {
+            inner.release_grants(&inner.options.namespace, &held.grants, EXIT_STATUS_LOST, deadline).await.is_ok()
+        });
+        let ending = join3(join_all(closing), join_all(closing_own), join_all(releasing));
+        let all = with_timeout(inner.time_until(deadline), ending).await;
         let settled = self.settle(inner.time_until(deadline)).await;
         if attached_in_use.is_empty() {
             self.close();
         } else {
             inner.spawner.spawn(self.clone().close_once_dropped(attached_in_use));
         }
-        let closed = all.is_some_and(|(sessions, own_leases)| sessions.into_iter().chain(own_leases).all(|ok| ok));
+        let closed = all.is_some_and(|(sessions, own, overdue)| [sessions, own, overdue].concat().iter().all(|ok| *ok));
         settled && closed && in_use.is_empty()
     }
 

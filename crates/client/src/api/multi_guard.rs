@@ -100,8 +100,11 @@ impl MultiGuard {
 
     /// Sets the exit status that is sent when the guard is released or dropped. The history of the locks records any
     /// value but 0 as a failure. Below format level 6, the cluster ignores it.
+    ///
+    /// It replaces [the status of a dropped guard](crate::Guard#exit-status). To report an early return with `?`, set 1
+    /// before the work, and 0 after it.
     pub fn set_exit_status(&mut self, exit_status: i32) {
-        self.core.exit_status = exit_status;
+        self.core.exit_status = Some(exit_status);
     }
 
     /// Releases all locks in one log entry, and waits for the response. Returns one result per lock, in the order of

@@ -18,8 +18,12 @@ use crate::mode::GrantInfo;
 use crate::runtime::with_timeout;
 use crate::types::{Acquired, ReleasedLock};
 
-/// What a release reports unless the application has set an exit status.
+/// What an explicit release reports unless the application has set an exit status.
 pub(crate) const EXIT_STATUS_SUCCESS: i32 = 0;
+/// What a guard reports that is dropped by a panic.
+const EXIT_STATUS_PANICKED: i32 = 1;
+/// What a guard reports that is dropped after a loss. `leasehold lock` exits with the same code.
+pub(crate) const EXIT_STATUS_LOST: i32 = 76;
 
 /// A set of held locks, which are renewed until this value is released, dropped or lost.
 #[derive(Debug)]
@@ -30,8 +34,8 @@ pub(crate) struct GuardCore {
     parent_lease: LeaseHandle,
     /// Whether the release is unnecessary, or is handled by another part of the client.
     skip_release: bool,
-    /// Sent with the release.
-    pub(crate) exit_status: i32,
+    /// What the application has set. It is sent with the release, however the guard ends.
+    pub(crate) exit_status: Option<i32>,
     /// Set if the client has a hook.
     loss_reporter: Option<Box<LossReporter>>,
 }
@@ -47,8 +51,7 @@ enum LeaseHandle {
 impl GuardCore {
     fn new(inner: Arc<ClientInner>, namespace: String, grants: Arc<HeldGrants>, parent_lease: LeaseHandle) -> Self {
         inner.task_locks.insert(&grants);
-        let exit_status = EXIT_STATUS_SUCCESS;
-        Self { inner, namespace, grants, parent_lease, skip_release: false, exit_status, loss_reporter: None }
+        Self { inner, namespace, grants, parent_lease, skip_release: false, exit_status: None, loss_reporter: None }
     }
 
     pub(crate) fn with_own_lease(
@@ -175,8 +178,8 @@ impl GuardCore {
         self.detach();
         let (result_tx, result_rx) = oneshot::channel();
         let (inner, namespace, grants) = (self.inner.clone(), self.namespace.clone(), self.grants.clone());
-        let (parent_lease, exit_status) = (self.parent_lease(), self.exit_status);
-        let pending = inner.pending_releases.begin(&grants.grants, false);
+        let (parent_lease, exit_status) = (self.parent_lease(), self.exit_status.unwrap_or(EXIT_STATUS_SUCCESS));
+        let pending = inner.pending_releases.begin(&grants.grants, false, exit_status != EXIT_STATUS_SUCCESS);
         self.inner.spawner.spawn_tracked(async move {
             let _pending = pending;
             let result = inner.release_grants(&namespace, &grants.grants, exit_status, inner.call_deadline()).await;
@@ -196,25 +199,41 @@ impl GuardCore {
         result_rx.await.unwrap_or(Err(Error::Closed))
     }
 
-    /// Like dropping this value, but later acquires of these locks wait for the release.
+    /// Releases all locks without waiting for the response. Later acquires of these locks wait for the release.
     pub(crate) fn release_in_background(mut self) {
-        self.spawn_release(true);
+        self.spawn_release(true, |_| EXIT_STATUS_SUCCESS);
     }
 
-    fn spawn_release(&mut self, is_background: bool) {
+    /// Returns how the scope of the guard has ended. A loss takes precedence over a panic, which it may have caused.
+    ///
+    /// `Loss::Closed` only asks the work to stop, and is no failure. It is recorded for the grants, and hides any later
+    /// loss of their lease, such as a maximum hold that passes during a shutdown. The lease is therefore read, too.
+    fn exit_status_on_drop(&self) -> i32 {
+        let (clock, lease) = (&self.inner.clock, &self.grants.lease);
+        let is_real = |loss: Option<Loss>| loss.is_some_and(|loss| loss != Loss::Closed);
+        if is_real(self.grants.loss(clock)) || (!lease.is_held(clock) && is_real(lease.loss())) {
+            EXIT_STATUS_LOST
+        } else if std::thread::panicking() {
+            EXIT_STATUS_PANICKED
+        } else {
+            EXIT_STATUS_SUCCESS
+        }
+    }
+
+    fn spawn_release(&mut self, is_background: bool, default_exit_status: fn(&Self) -> i32) {
         drop(self.end_report());
         if std::mem::replace(&mut self.skip_release, true) || !self.stop_tracking() {
             return;
         }
-        let (inner, namespace, exit_status) =
-            (self.inner.clone(), std::mem::take(&mut self.namespace), self.exit_status);
+        let exit_status = self.exit_status.unwrap_or_else(|| default_exit_status(self));
+        let (inner, namespace) = (self.inner.clone(), std::mem::take(&mut self.namespace));
         // Compute this now, because dropping the last reference to the session also closes it.
         let parent_lease = self.parent_lease();
         let grants = self.grants.releasable_grants();
         if grants.is_empty() {
             return;
         }
-        let pending = inner.pending_releases.begin(&grants, is_background);
+        let pending = inner.pending_releases.begin(&grants, is_background, exit_status != EXIT_STATUS_SUCCESS);
         self.inner.spawner.spawn_tracked(async move {
             inner.release_with_retries(&namespace, &grants, exit_status, &parent_lease).await;
             drop(pending);
@@ -225,7 +244,7 @@ impl GuardCore {
 impl Drop for GuardCore {
     fn drop(&mut self) {
         // In this order, because a shutdown waits for the guards first, and then for the tracked tasks.
-        self.spawn_release(false);
+        self.spawn_release(false, Self::exit_status_on_drop);
         self.inner.task_locks.remove(&self.grants);
     }
 }

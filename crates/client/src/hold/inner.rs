@@ -14,7 +14,7 @@ use crate::connection::backoff::Backoff;
 use crate::connection::request_ids::RequestIdAllocator;
 use crate::error::Error;
 use crate::hold::held_lease::ParentLease;
-use crate::hold::pending_releases::PendingReleases;
+use crate::hold::pending_releases::{PendingReleases, wait_for_releases};
 use crate::hold::renewer::{Renewer, renew_request};
 use crate::hold::shutdown_gate::ShutdownGate;
 use crate::hold::task_locks::TaskLocks;
@@ -200,7 +200,16 @@ impl ClientInner {
         self.release_all(namespace, &locks, false, exit_status, deadline).await
     }
 
+    /// Closes a lease or session, which ends its grants as successes.
+    ///
+    /// A job that panics often drops its guard and the last handle of its session together, or is followed by a
+    /// shutdown. The close must not overtake that guard's release, so it first waits for the releases that report a
+    /// failure. It keeps half of its time for itself, because freeing the locks matters more than their history.
     pub(crate) async fn close_lease(&self, lease: &LeaseId, deadline: Moment) -> Result<LeaseClosed, Error> {
+        let failures = self.pending_releases.failures();
+        if !failures.is_empty() {
+            with_timeout(self.time_until(deadline) / 2, wait_for_releases(&failures)).await;
+        }
         let request = v1::CloseLeaseRequest { lease: lease.0.clone() };
         match self.call(Operation::CloseLease(request), deadline).await?.answer {
             Answer::CloseLease(close) => Ok(LeaseClosed { closed: close.closed, grants_ended: close.grants_ended }),

@@ -15,7 +15,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::clock::{Clock, Moment};
 use crate::hold::held_grants::HeldGrants;
-use crate::hold::held_lease::HeldLease;
 use crate::hold::inner::ClientInner;
 use crate::ids::{LeaseId, Token};
 use crate::loss::Loss;
@@ -92,11 +91,11 @@ impl TaskLocks {
         others.filter(|grants| !grants.releasable_grants().is_empty()).map(|grants| grants.lease.id.clone()).collect()
     }
 
-    /// Returns the leases whose maximum hold has passed. The renewer has dropped them, but they may still be alive.
-    pub(crate) fn leases_past_max_hold(&self) -> Vec<Arc<HeldLease>> {
+    /// Returns the grants of each guard whose maximum hold has passed. They are not renewed, but may still be held.
+    pub(crate) fn past_max_hold(&self) -> Vec<Arc<HeldGrants>> {
         let locks = self.locks.lock();
-        let leases = locks.values().map(|(_, grants)| &grants.lease);
-        leases.filter(|lease| lease.loss().is_some_and(|loss| loss.is_max_hold())).cloned().collect()
+        let guards = locks.iter().filter(|((.., token), (_, grants))| *token == grants.first_grant().token);
+        guards.map(|(_, (_, grants))| grants).filter(|grants| grants.lease.is_past_max_hold()).cloned().collect()
     }
 
     /// Returns the grants of the guard that has this token. Takes linear time.

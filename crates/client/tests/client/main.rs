@@ -6,6 +6,7 @@ mod acquire;
 mod convert;
 mod discovery;
 mod dns;
+mod exit_status;
 mod fake;
 mod grant_loss;
 mod guard;

@@ -3,6 +3,7 @@
 
 use std::cell::RefCell;
 use std::collections::HashMap;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -193,7 +194,7 @@ impl LazyClient {
             "log" => {
                 client.on_lock(move |report| println!("{name}-reports {} {}", report.outcome.as_str(), report.names[0]))
             }
-            "throw" => client.on_lock(|_| std::panic::resume_unwind(Box::new("the hook panics"))),
+            "throw" => client.on_lock(|_| resume_unwind(Box::new("the hook panics"))),
             "block" => client.on_lock(|_| std::thread::sleep(Duration::MAX)),
             _ => {}
         }
@@ -213,10 +214,18 @@ impl Handle {
             }
             ("await-loss", []) => self.report_loss(false),
             ("release", []) => drop(spawn_local(async move { handle.release("released").await })),
+            ("finish", ["return"]) if self.was_lost() => {
+                // Work that stops for a loss returns early, which drops the guard.
+                drop(self.guard.take());
+                println!("{name} done lost");
+            }
             ("finish", ["return"]) => drop(spawn_local(async move { handle.release("done").await })),
             ("finish", ["throw"]) => {
-                // An early return or a panic drops the guard.
-                drop(self.guard.take());
+                let guard = self.guard.take();
+                let _panic = catch_unwind(AssertUnwindSafe(move || {
+                    let _guard = guard;
+                    resume_unwind(Box::new("the work panics"))
+                }));
                 println!("{name} done threw");
             }
             ("background", []) => {
@@ -248,6 +257,10 @@ impl Handle {
         with_guard!(self.guard.borrow().as_ref()?, guard => guard.loss())
     }
 
+    fn was_lost(&self) -> bool {
+        self.loss().is_some_and(|loss| loss != Loss::Closed)
+    }
+
     /// Reports the loss of the lock when it occurs, unless the guard is gone by then.
     fn report_loss(self: &Rc<Self>, is_work: bool) {
         let lost = self.guard.borrow().as_ref().map(|guard| with_guard!(guard, guard => guard.cancellation_token()));
@@ -264,7 +277,7 @@ impl Handle {
 
     async fn release(&self, event: &str) {
         let releasing = async {
-            let was_lost = self.loss().is_some_and(|loss| loss != Loss::Closed);
+            let was_lost = self.was_lost();
             let released = match self.guard.take() {
                 Some(AnyGuard::Plain(guard)) => guard.release().await.map(|all| all.iter().all(|lock| lock.released)),
                 Some(AnyGuard::Reentrant(guard)) => {
