@@ -107,6 +107,12 @@ impl MultiGuard {
         self.core.exit_status = Some(exit_status);
     }
 
+    /// Renews the lease or session with a longer TTL, which then stays in effect. Only for `leasehold lock`.
+    #[doc(hidden)]
+    pub async fn raise_ttl(&self, ttl: Duration) -> Result<(), Error> {
+        self.core.inner.raise_ttl(&self.core.grants.lease, ttl).await
+    }
+
     /// Releases all locks in one log entry, and waits for the response. Returns one result per lock, in the order of
     /// the grants. If you drop the future, the release continues in the background.
     pub async fn release(self) -> Result<Vec<ReleasedLock>, Error> {

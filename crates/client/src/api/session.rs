@@ -43,7 +43,7 @@ impl Session {
     /// Returns the session's TTL.
     #[must_use]
     pub fn ttl(&self) -> Duration {
-        self.core.lease().ttl
+        self.core.lease().ttl()
     }
 
     /// Returns a builder for the lock `name` under this session.

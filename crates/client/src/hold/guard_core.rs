@@ -254,7 +254,7 @@ impl Drop for GuardCore {
 async fn monitor_grants(inner: Arc<ClientInner>, namespace: String, grants: Arc<HeldGrants>, stop: CancellationToken) {
     let monitor = async {
         loop {
-            let _notified = with_timeout(grants.lease.ttl / 3, grants.lease.recheck_notify.notified()).await;
+            let _notified = with_timeout(grants.lease.ttl() / 3, grants.lease.recheck_notify.notified()).await;
             for grant in &grants.grants {
                 if let Some(loss) = inner.check_for_loss(&namespace, &grant.name, grant.token).await {
                     grants.mark_lost(grant.token, loss);

@@ -28,8 +28,6 @@ pub(crate) enum LeaseKind {
 pub(crate) struct HeldLease {
     pub(crate) id: LeaseId,
     pub(crate) kind: LeaseKind,
-    /// The requested TTL, which determines the renewal interval.
-    pub(crate) ttl: Duration,
     /// When the lease is lost in spite of renewals.
     max_hold_ends_at: Option<Moment>,
     state: Mutex<LeaseState>,
@@ -43,6 +41,8 @@ pub(crate) struct HeldLease {
 
 #[derive(Debug)]
 struct LeaseState {
+    /// The requested TTL, which determines the renewal interval.
+    ttl: Duration,
     deadline: Moment,
     /// The number of force-released grants, as of the last renewal.
     force_release_count: u64,
@@ -51,13 +51,23 @@ struct LeaseState {
 
 impl HeldLease {
     pub(crate) fn new(kind: LeaseKind, id: LeaseId, ttl: Duration, deadline: Moment) -> Self {
-        let state = Mutex::new(LeaseState { deadline, force_release_count: 0, loss: None });
+        let state = Mutex::new(LeaseState { ttl, deadline, force_release_count: 0, loss: None });
         let (is_shared, loss_token) = (AtomicBool::new(false), CancellationToken::new());
-        Self { id, kind, ttl, max_hold_ends_at: None, state, is_shared, loss_token, recheck_notify: Notify::new() }
+        Self { id, kind, max_hold_ends_at: None, state, is_shared, loss_token, recheck_notify: Notify::new() }
     }
 
     pub(crate) fn with_max_hold(self, max_hold_ends_at: Option<Moment>) -> Self {
         Self { max_hold_ends_at, ..self }
+    }
+
+    pub(crate) fn ttl(&self) -> Duration {
+        self.state.lock().ttl
+    }
+
+    /// Makes later renewals request `ttl`, after the cluster has confirmed it up to `deadline`.
+    pub(crate) fn raise_ttl(&self, ttl: Duration, deadline: Moment) {
+        let mut state = self.state.lock();
+        (state.ttl, state.deadline) = (state.ttl.max(ttl), state.deadline.max(deadline));
     }
 
     /// Records that the caller has the lease id and may pass it to other clients.

@@ -11,9 +11,10 @@ use parking_lot::RwLock;
 use crate::clock::Moment;
 use crate::connection::Connection;
 use crate::connection::backoff::Backoff;
+use crate::connection::call::ceil_millis;
 use crate::connection::request_ids::RequestIdAllocator;
 use crate::error::Error;
-use crate::hold::held_lease::ParentLease;
+use crate::hold::held_lease::{HeldLease, ParentLease};
 use crate::hold::pending_releases::{PendingReleases, wait_for_releases};
 use crate::hold::renewer::{Renewer, renew_request};
 use crate::hold::shutdown_gate::ShutdownGate;
@@ -95,6 +96,18 @@ impl ClientInner {
         }
         let ttl = Duration::from_millis(renewed.ttl_ms);
         Ok(RenewalOutcome::Alive { deadline: reply.sent_at.after(self.options.minus_drift(ttl)), ttl })
+    }
+
+    /// A renewal with the old TTL may still be in flight. It does no harm, because it cannot shorten the lease.
+    pub(crate) async fn raise_ttl(&self, lease: &HeldLease, ttl: Duration) -> Result<(), Error> {
+        match self.renew(&lease.id, ceil_millis(ttl), self.call_deadline()).await? {
+            RenewalOutcome::Alive { deadline, .. } => lease.raise_ttl(ttl, deadline),
+            RenewalOutcome::Ended(reason) => lease.mark_ended(reason),
+        }
+        if lease.is_held(&self.clock) {
+            return Ok(());
+        }
+        Err(Error::SessionLost { loss: lease.loss().unwrap_or(Loss::Expired) })
     }
 
     pub(crate) async fn release(

@@ -106,7 +106,7 @@ impl Renewer {
         let key = table.last_key;
         // The response that created the lease may have arrived late, so renew early if little TTL is left.
         let (now, remaining) = (self.clock.now(), lease.deadline().since(self.clock.now()));
-        let renew_at = now.after((lease.ttl / 3).min(remaining.saturating_sub(lease.ttl / 3)));
+        let renew_at = now.after((lease.ttl() / 3).min(remaining.saturating_sub(lease.ttl() / 3)));
         let wake_at = renew_at.min(lease.deadline());
         table.entries.insert(key, LeaseEntry { lease, renew_at, wake_at });
         table.wakeups.insert((wake_at, key));
@@ -151,7 +151,7 @@ impl Renewer {
                 table.remove(key);
             } else if entry.renew_at <= horizon {
                 let lease = entry.lease.clone();
-                let resend_at = now.after(resend_timeout(lease.ttl));
+                let resend_at = now.after(resend_timeout(lease.ttl()));
                 table.schedule_renewal(key, resend_at);
                 due.push((key, lease));
             }
@@ -161,12 +161,12 @@ impl Renewer {
 
     /// Sends one batch of renewals and handles the response.
     async fn renew(&self, batch: Vec<(u64, Arc<HeldLease>)>) {
-        let shortest = batch.iter().map(|(_, lease)| lease.ttl).min().unwrap_or_default();
-        let longest = batch.iter().map(|(_, lease)| lease.ttl).max().unwrap_or_default();
+        let shortest = batch.iter().map(|(_, lease)| lease.ttl()).min().unwrap_or_default();
+        let longest = batch.iter().map(|(_, lease)| lease.ttl()).max().unwrap_or_default();
         let Some(stream) = self.endpoints.pick_stream() else { return self.schedule_retry(&batch) };
         // Always send the TTL. Another client may have renewed the lease with a different one, but this client's
         // renewal schedule is based on its own.
-        let leases = batch.iter().map(|(_, held)| renew_request(&held.id, ceil_millis(held.ttl))).collect();
+        let leases = batch.iter().map(|(_, held)| renew_request(&held.id, ceil_millis(held.ttl()))).collect();
         let sent = self.clock.now();
         let operation = Operation::Renew(v1::RenewRequest { leases, all_or_nothing: false });
         let mut call = std::pin::pin!(stream.call(operation, ceil_millis(longest)));
@@ -212,7 +212,7 @@ impl Renewer {
             } else if result.alive {
                 lease.record_force_release_count(result.forced);
                 lease.extend_deadline(sent.after(self.options.minus_drift(Duration::from_millis(result.ttl_ms))));
-                table.schedule_renewal(*key, sent.after(lease.ttl / 3));
+                table.schedule_renewal(*key, sent.after(lease.ttl() / 3));
             } else {
                 lease.mark_ended(result.reason());
                 table.remove(*key);
@@ -226,7 +226,7 @@ impl Renewer {
         let now = self.clock.now();
         let mut table = self.table.lock();
         for (key, lease) in batch {
-            table.schedule_renewal(*key, now.after(jitter(RETRY_DELAY.min(resend_timeout(lease.ttl)))));
+            table.schedule_renewal(*key, now.after(jitter(RETRY_DELAY.min(resend_timeout(lease.ttl())))));
         }
         drop(table);
         self.table_changed.notify_one();
