@@ -15,9 +15,10 @@ const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOL
  LEASEHOLD_SLOT (with --permits 1 and only one lock: the number of the permit, from 0), LEASEHOLD_SLOTS (with \
  --permits 1: one \"SLOT NAME\" line per lock), LEASEHOLD_ENCLOSING_TOKENS (lets a nested call detect a deadlock), \
  LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
- any. CMD runs in its own process group. SIGTERM is forwarded to CMD alone, and other signals to that group. CMD's \
- NOTIFY_SOCKET messages are relayed to systemd. When CMD exits or the lock is about to be lost, every process CMD \
- started gets SIGTERM, then \
+ any. CMD runs in its own process group. SIGTERM is forwarded to CMD alone, and other signals to that group. A \
+ stop that was sent to every process, as by systemd, is not forwarded. After a stop has ended CMD, its remaining \
+ processes get SIGTERM, and keep the lock until they exit. CMD's NOTIFY_SOCKET messages are relayed to systemd. When \
+ CMD exits by itself or the lock is about to be lost, every process CMD started gets SIGTERM, then \
  SIGKILL, before the lease expires; leasehold reports which processes it stopped.\n\nExit code: that of CMD, or 128 + \
  N if signal N killed it; 75 not acquired; 76 lock lost; 126 or 127 if CMD cannot be run. If CMD is killed by a signal \
  that leasehold also received, leasehold terminates with the same signal.";

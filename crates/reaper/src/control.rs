@@ -31,10 +31,20 @@ pub enum Instruction {
     Deadline(Moment),
     /// Forwards this signal to the command's process group.
     Signal(Signal),
-    /// Sends SIGTERM to the command, but not to its children.
-    RequestStop,
+    /// Stops the command, unless the sender of the signal has already done so.
+    Stop(StopRequest),
+    /// Reports that this signal from the terminal has killed the command.
+    Interrupted(Signal),
     /// Terminates all processes: SIGTERM now, and SIGKILL after this delay.
     Terminate(Duration),
+}
+
+/// A termination signal that `leasehold lock` has received.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StopRequest {
+    pub signal: Signal,
+    /// Whether the signal is for the command's process group, rather than for the command alone.
+    pub is_for_group: bool,
 }
 
 /// A message from the reaper to `leasehold lock`.
@@ -57,7 +67,9 @@ impl fmt::Display for Instruction {
         match self {
             Self::Deadline(moment) => write!(f, "until {}", moment_to_nanos(*moment)),
             Self::Signal(signal) => write!(f, "signal {}", signal.as_raw()),
-            Self::RequestStop => f.write_str("stop"),
+            Self::Stop(StopRequest { signal, is_for_group: false }) => write!(f, "stop {}", signal.as_raw()),
+            Self::Stop(StopRequest { signal, is_for_group: true }) => write!(f, "stop-group {}", signal.as_raw()),
+            Self::Interrupted(signal) => write!(f, "interrupted {}", signal.as_raw()),
             Self::Terminate(grace) => write!(f, "end {}", grace.as_millis()),
         }
     }
@@ -70,7 +82,9 @@ impl FromStr for Instruction {
         let instruction = match split_message(line) {
             ("until", Some(number)) => Some(Self::Deadline(moment_from_nanos(number))),
             ("signal", Some(number)) => signal_from_number(number).map(Self::Signal),
-            ("stop", None) => Some(Self::RequestStop),
+            (word @ ("stop" | "stop-group"), Some(number)) => signal_from_number(number)
+                .map(|signal| Self::Stop(StopRequest { signal, is_for_group: word != "stop" })),
+            ("interrupted", Some(number)) => signal_from_number(number).map(Self::Interrupted),
             ("end", Some(number)) => Some(Self::Terminate(Duration::from_millis(number))),
             _ => None,
         };
@@ -197,9 +211,15 @@ pub struct ReaperPipes {
     instructions: io::PipeReader,
     reports: io::PipeWriter,
     connection: io::PipeReader,
+    has_connection: bool,
 }
 
 impl ReaperPipes {
+    /// Returns whether the command runs under `leasehold lock`, rather than under `leasehold chaos`.
+    pub(crate) fn is_for_locks(&self) -> bool {
+        self.has_connection
+    }
+
     /// Returns the reaper's `--pipe` arguments.
     pub fn pipe_args(&self) -> io::Result<Vec<String>> {
         os::offer_pipes([self.instructions.as_fd(), self.reports.as_fd(), self.connection.as_fd()])
@@ -217,7 +237,7 @@ pub fn open_pipes(locations: &[String]) -> io::Result<(MessageReceiver, MessageS
 impl ControlChannel {
     /// Without a `connection`, the command holds no locks that the reaper would have to release.
     pub fn new(connection: Option<&ConnectionSettings>) -> io::Result<Self> {
-        let settings = serde_json::to_vec(&connection)?;
+        let (settings, has_connection) = (serde_json::to_vec(&connection)?, connection.is_some());
         let (connection, mut writer) = io::pipe()?;
         // A CA bundle can exceed the pipe's capacity, so the write may block until the reaper reads.
         std::thread::Builder::new().name("settings".to_owned()).spawn(move || writer.write_all(&settings))?;
@@ -226,7 +246,12 @@ impl ControlChannel {
         Ok(Self {
             instructions: MessageSender::new(instructions.into())?,
             reports: MessageReceiver::new(pipe::Receiver::from_owned_fd(reports.into())?),
-            reaper_pipes: ReaperPipes { instructions: reaper_instructions, reports: reaper_reports, connection },
+            reaper_pipes: ReaperPipes {
+                instructions: reaper_instructions,
+                reports: reaper_reports,
+                connection,
+                has_connection,
+            },
         })
     }
 }
@@ -241,7 +266,9 @@ mod tests {
         for instruction in [
             Instruction::Deadline(now),
             Instruction::Signal(Signal::HUP),
-            Instruction::RequestStop,
+            Instruction::Stop(StopRequest { signal: Signal::TERM, is_for_group: false }),
+            Instruction::Stop(StopRequest { signal: Signal::INT, is_for_group: true }),
+            Instruction::Interrupted(Signal::QUIT),
             Instruction::Terminate(Duration::from_millis(500)),
         ] {
             assert_eq!(instruction.to_string().parse::<Instruction>().unwrap(), instruction);

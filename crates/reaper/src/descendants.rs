@@ -27,6 +27,11 @@ fn known_groups(command_group: Option<Pid>) -> Vec<Pid> {
 /// Returns the descendants of a process, parents before children. The list is empty if the process table cannot be
 /// read.
 pub fn list(ancestor: Pid, command_group: Option<Pid>) -> Vec<Process> {
+    entries(ancestor, command_group).into_iter().map(|entry| entry.process).collect()
+}
+
+/// Like [`list`], but with the parent of each process.
+pub(crate) fn entries(ancestor: Pid, command_group: Option<Pid>) -> Vec<ProcessEntry> {
     let mut found = Vec::new();
     let mut rest = os::all_processes().unwrap_or_default();
     let (mut parents, mut groups) = (vec![ancestor], known_groups(command_group));
@@ -40,7 +45,7 @@ pub fn list(ancestor: Pid, command_group: Option<Pid>) -> Vec<Process> {
         }
         parents = next.iter().map(|entry| entry.process.pid).collect();
         groups.extend(&parents);
-        found.extend(next.into_iter().map(|entry| entry.process));
+        found.extend(next);
     }
 }
 
@@ -53,17 +58,19 @@ fn has_unadopted_orphans(command_group: Pid) -> bool {
         && os::all_processes().ok().is_none_or(|all| all.iter().any(is_member))
 }
 
-/// Sends SIGTERM to all descendants, followed by SIGCONT so that stopped ones can handle it.
 pub fn send_sigterm_to_all(command_group: Pid) {
     let descendants = list(getpid(), Some(command_group));
     if !os::CAN_ADOPT_ORPHANS {
         TERMINATED_GROUPS.get_or_init(|| descendants.iter().map(|process| process.pid).collect());
     }
-    for process in descendants {
-        for signal in [Signal::TERM, Signal::CONT] {
-            // Permission errors are reported later, when SIGKILL fails too.
-            let _ = process.send_signal(signal);
-        }
+    descendants.into_iter().for_each(send_sigterm);
+}
+
+/// Sends SIGTERM, followed by SIGCONT so that a stopped process can handle it.
+pub(crate) fn send_sigterm(process: Process) {
+    for signal in [Signal::TERM, Signal::CONT] {
+        // Permission errors are reported later, when SIGKILL fails too.
+        let _ = process.send_signal(signal);
     }
 }
 

@@ -12,12 +12,12 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use leasehold_cli_support::exit::{Exit, Failure, report_result};
-use leasehold_cli_support::os::{self, Process};
-use leasehold_cli_support::output::{print_notice, sanitize};
+use leasehold_cli_support::os;
+use leasehold_cli_support::output::print_notice;
 use leasehold_cli_support::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NamedSignal};
-use rustix::process::{Pid, Signal, WaitStatus, getpid, getppid, kill_process, kill_process_group};
+use rustix::process::{Pid, Signal, WaitStatus, getppid, kill_process_group};
 use rustix::stdio::{dup2_stdin, dup2_stdout};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
@@ -27,13 +27,20 @@ pub mod descendants;
 pub mod foreground;
 mod launch;
 mod margins;
+mod notices;
 mod release;
+mod stop;
+mod stop_matcher;
+mod witness;
 
 use control::{Instruction, MessageSender, Report};
 use descendants::{KillBackoff, ReapOutcome};
 pub use launch::{LaunchArgs, run as launch};
 pub use margins::SignalMargins;
+use notices::{report_leftover_processes, report_stopping_processes};
 use release::release_locks;
+use stop::Stops;
+use witness::Witness;
 
 /// Set by `startup.c`, only within this process, if SIGPIPE was ignored at startup.
 const SIGPIPE_VARIABLE: &str = "LEASEHOLD_IGNORES_SIGPIPE";
@@ -42,8 +49,8 @@ const SIGPIPE_VARIABLE: &str = "LEASEHOLD_IGNORES_SIGPIPE";
 const LEFTOVER_TERM_DELAY: Duration = Duration::from_millis(200);
 /// The delay between SIGTERM and SIGKILL for leftover processes.
 const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(1);
-/// The maximum number of leftover processes listed in the warning.
-const REPORTED_PROCESSES_MAX: usize = 5;
+/// How long processes may outlive a stopped command before the reaper reports that it is waiting for them.
+const STOP_NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// The maximum length of a single sleep. Timers do not advance while the machine is suspended, but leases do expire, so
 /// the deadline is rechecked at least this often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -74,6 +81,9 @@ pub struct ReaperArgs {
     /// Start the command with SIGPIPE ignored, because `leasehold lock` was started that way
     #[arg(long)]
     without_sigpipe: bool,
+    /// Find out whether the signals that `leasehold lock` forwards were also sent to the command
+    #[arg(long)]
+    witness: bool,
     /// A signal that stays blocked, because `leasehold lock` was started that way
     #[arg(long)]
     blocked: Vec<NamedSignal>,
@@ -98,6 +108,9 @@ impl ReaperArgs {
         reaper.args(["--until", &control::moment_to_nanos(deadline).to_string()]);
         reaper.args(["--term-ms", &margins.sigterm.as_millis().to_string()]);
         reaper.args(["--kill-ms", &margins.sigkill.as_millis().to_string()]);
+        if reaper_pipes.is_for_locks() {
+            reaper.arg("--witness");
+        }
         if let Some(wrapper_group) = wrapper_group {
             reaper.args(["--home", &wrapper_group.as_raw_nonzero().to_string()]);
         }
@@ -114,11 +127,16 @@ impl ReaperArgs {
     /// Starts the reaper with signals blocked, because it takes a moment to leave this process group and to install its
     /// signal handlers.
     pub fn spawn(mut reaper: tokio::process::Command) -> std::io::Result<tokio::process::Child> {
-        let previous = SigSet::from_iter(NamedSignal::iterator()).thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-        let child = reaper.spawn();
-        previous.thread_set_mask()?;
-        child
+        with_signals_blocked(|| reaper.spawn())
     }
+}
+
+/// Runs `spawn` with all signals blocked in this thread, so that the new process inherits that mask.
+fn with_signals_blocked<T>(spawn: impl FnOnce() -> std::io::Result<T>) -> std::io::Result<T> {
+    let previous = SigSet::from_iter(NamedSignal::iterator()).thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
+    let child = spawn();
+    previous.thread_set_mask()?;
+    child
 }
 
 /// Runs the reaper on the main thread, because its children receive the parent-death signal when the thread that
@@ -160,12 +178,13 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
             return Ok(Exit::Ok);
         }
     };
+    let stops = Stops::new(command_pid, args.witness.then(Witness::start).flatten());
     reports.send(&Report::Started(command_pid));
     let margins =
         SignalMargins { sigterm: Duration::from_millis(args.term_ms), sigkill: Duration::from_millis(args.kill_ms) };
     let deadline = control::moment_from_nanos(args.until);
-    let mut reaper =
-        Reaper { command_pid, has_command_exited: false, deadline, margins, phase: Phase::Running, clock, reports };
+    let phase = Phase::Running;
+    let mut reaper = Reaper { command_pid, has_command_exited: false, stops, deadline, margins, phase, clock, reports };
     // Tracked separately from `getppid`: a dying parent closes its pipes first, and under load `getppid` can still
     // return its pid after all descendants have been killed.
     let mut is_control_pipe_closed = false;
@@ -218,6 +237,7 @@ struct Reaper {
     /// The command's pid, which is also its process group id.
     command_pid: Pid,
     has_command_exited: bool,
+    stops: Stops,
     deadline: Moment,
     margins: SignalMargins,
     phase: Phase,
@@ -229,6 +249,9 @@ enum Phase {
     Running,
     /// The command has exited. Any leftover processes receive SIGTERM at this time.
     Draining(Moment),
+    /// A stop has ended the command, and the remaining processes take as long as they need. They are reported at this
+    /// time.
+    Stopping(Option<Moment>),
     /// All processes have been sent SIGTERM, and receive SIGKILL at this time.
     Terminating(Moment),
     Killing {
@@ -243,6 +266,7 @@ impl Reaper {
         loop {
             match descendants::reap(Some(self.command_pid)) {
                 ReapOutcome::ChildChanged(pid, status) if pid == self.command_pid => self.handle_command_status(status),
+                ReapOutcome::ChildChanged(pid, status) if !status.stopped() => self.stops.on_child_exited(pid),
                 ReapOutcome::ChildChanged(..) => {}
                 ReapOutcome::Unchanged => return true,
                 ReapOutcome::NoDescendants => return false,
@@ -259,6 +283,7 @@ impl Reaper {
         }
         self.has_command_exited = true;
         let signal = status.terminating_signal().and_then(Signal::from_named_raw);
+        self.stops.on_command_exited(signal);
         self.reports.send(&signal.map_or_else(|| Report::Exited(exit_code(status)), Report::Killed));
         if matches!(self.phase, Phase::Running) {
             self.phase = Phase::Draining(self.clock.now().after(LEFTOVER_TERM_DELAY));
@@ -267,24 +292,27 @@ impl Reaper {
 
     fn handle_instruction(&mut self, instruction: Instruction) {
         match instruction {
-            Instruction::Deadline(deadline) => self.deadline = deadline,
+            Instruction::Deadline(deadline) => {
+                self.deadline = deadline;
+                self.stops.on_wrapper_alive(self.clock.now());
+            }
             // The pid cannot be reused until the command has been reaped.
             Instruction::Signal(signal) if !self.has_command_exited => {
                 // This fails harmlessly if the group no longer exists.
                 let _ = kill_process_group(self.command_pid, signal);
             }
-            Instruction::RequestStop if !self.has_command_exited => {
-                let _has_just_exited = kill_process(self.command_pid, Signal::TERM);
-            }
-            Instruction::Signal(_) | Instruction::RequestStop => {}
+            Instruction::Signal(_) => {}
+            Instruction::Stop(request) => self.stops.on_request(request, self.clock.now()),
+            Instruction::Interrupted(signal) => self.stops.on_interrupted(signal),
             Instruction::Terminate(grace) => self.terminate(grace),
         }
     }
 
     /// Sends SIGTERM now and schedules SIGKILL after `grace`, unless termination has already begun.
     fn terminate(&mut self, grace: Duration) {
-        if matches!(self.phase, Phase::Running | Phase::Draining(_)) {
+        if matches!(self.phase, Phase::Running | Phase::Draining(_) | Phase::Stopping(_)) {
             self.phase = Phase::Terminating(self.clock.now().after(grace));
+            self.stops.stop_witness();
             descendants::send_sigterm_to_all(self.command_pid);
         }
     }
@@ -292,6 +320,7 @@ impl Reaper {
     fn kill(&mut self) {
         if !self.is_killing() {
             self.phase = Phase::Killing { backoff: KillBackoff::default(), rounds_done: 0 };
+            self.stops.stop_witness();
         }
     }
 
@@ -307,14 +336,28 @@ impl Reaper {
     fn check_deadlines(&mut self) {
         let now = self.clock.now();
         let left = self.deadline.since(now);
-        match &self.phase {
-            Phase::Running | Phase::Draining(_) if left <= self.margins.sigterm => {
+        self.stops.poll(now);
+        if matches!(self.phase, Phase::Draining(at) if now >= at) && self.stops.has_ended_command() {
+            self.phase = Phase::Stopping(Some(now.after(STOP_NOTICE_DELAY)));
+        }
+        match &mut self.phase {
+            Phase::Running | Phase::Draining(_) | Phase::Stopping(_) if left <= self.margins.sigterm => {
                 self.reports.send(&Report::LeaseExpiring);
                 self.terminate(self.margins.sigterm);
             }
-            Phase::Draining(at) if now >= *at => {
-                report_leftover_processes(self.command_pid);
+            // If the stop has reached the command directly, the command can exit before the stop is reported.
+            Phase::Draining(at) if now >= *at && !self.stops.is_undecided() => {
+                report_leftover_processes(self.stops.processes());
                 self.terminate(LEFTOVER_KILL_DELAY);
+            }
+            Phase::Stopping(report_at) => {
+                if report_at.take_if(|at| now >= *at).is_some() {
+                    report_stopping_processes(self.stops.processes());
+                }
+                // The undecided stop may have reached the orphans.
+                if !self.stops.is_undecided() {
+                    self.stops.signal_orphans();
+                }
             }
             Phase::Terminating(at) if now >= *at => self.kill(),
             _ => {}
@@ -341,32 +384,13 @@ impl Reaper {
         let now = self.clock.now();
         let left = self.deadline.since(now);
         let delay = match &mut self.phase {
-            Phase::Running => left.saturating_sub(self.margins.sigterm),
-            Phase::Draining(at) => at.since(now).min(left.saturating_sub(self.margins.sigterm)),
+            Phase::Draining(at) if now < *at => at.since(now).min(left.saturating_sub(self.margins.sigterm)),
+            Phase::Running | Phase::Draining(_) | Phase::Stopping(_) => left.saturating_sub(self.margins.sigterm),
             Phase::Terminating(at) => at.since(now).min(left.saturating_sub(self.margins.sigkill)),
             Phase::Killing { backoff, .. } => backoff.next_delay(),
         };
         // tokio rounds timers up to whole milliseconds, but a zero timer would not wait at all.
         delay.clamp(Duration::from_millis(1), POLL_INTERVAL)
-    }
-}
-
-/// Prints the processes that the command left behind, so that the user can see why a service that a script started in
-/// the background is being stopped.
-fn report_leftover_processes(command_group: Pid) {
-    let leftovers = descendants::list(getpid(), Some(command_group));
-    let display_name =
-        |process: &Process| format!("{} ({})", sanitize(process.name().trim_end()), process.pid.as_raw_nonzero());
-    let mut names: Vec<String> = leftovers.iter().take(REPORTED_PROCESSES_MAX).map(display_name).collect();
-    if leftovers.len() > names.len() {
-        names.push(format!("{} more", leftovers.len() - names.len()));
-    }
-    if !names.is_empty() {
-        print_notice(&format!(
-            "leasehold: the command exited and left processes behind: {}. Stopping them, because none may outlive \
-             the command. To keep a process running, start it separately",
-            names.join(", ")
-        ));
     }
 }
 

@@ -8,7 +8,7 @@ use std::io;
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::net::SocketAddr;
 
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal};
 
 mod signals;
 #[cfg_attr(all(target_os = "linux", not(feature = "posix-fallbacks")), path = "linux/mod.rs")]
@@ -19,7 +19,8 @@ pub(crate) use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump
 use system::abstract_address;
 pub use system::{
     CAN_ADOPT_ORPHANS, Process, all_processes, become_subreaper, connection_owner, current_exe, die_with_parent,
-    exec_ignoring_sigpipe, offer_pipes, parent_of, receive_pipes, set_parent_death_signal, start_notify_relay,
+    exec_ignoring_sigpipe, ignored_signals, offer_pipes, parent_of, pending_signals, receive_pipes,
+    set_parent_death_signal, shares_control_group, start_notify_relay,
 };
 
 /// The environment variable with the address of systemd's socket: a path, or an abstract name prefixed with `@`.
@@ -31,6 +32,16 @@ pub struct ProcessEntry {
     pub parent: Pid,
     /// The process group, if it is needed to find orphans (see [`CAN_ADOPT_ORPHANS`]).
     pub group: Option<Pid>,
+}
+
+/// A set of signals, with bit N - 1 for signal N.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct SignalMask(u64);
+
+impl SignalMask {
+    pub fn contains(self, signal: Signal) -> bool {
+        self.0 >> (signal.as_raw() - 1) & 1 == 1
+    }
 }
 
 /// Returns the address in `NOTIFY_SOCKET`, or `None` if the variable is unset or empty.

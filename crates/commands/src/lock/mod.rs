@@ -30,6 +30,9 @@ use supervise::{CommandOutcome, HeldLocks, supervise};
 /// The maximum length of a single sleep. Timers do not advance while the machine is suspended, so a long sleep could
 /// overshoot its deadline.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest TTL of the session while this process waits for its locks. If it is killed in the queue, it can still be
+/// granted them, and then blocks them until its session expires. Every cluster accepts this TTL.
+const WAITING_TTL_MAX: Duration = Duration::from_secs(30);
 /// The error reason returned if the cluster's format level is too low.
 const LEVEL_TOO_LOW: &str = "LEVEL_TOO_LOW";
 
@@ -90,6 +93,11 @@ impl LockJob {
         let owner = self.holder.owner.as_deref().unwrap_or(&client.options().owner);
         WaitReporter { client, locks: &self.locks, owner, is_quiet: self.is_quiet }
     }
+
+    /// Returns the TTL that this process's own session has until the locks are granted.
+    fn initial_ttl(&self) -> Duration {
+        if self.wait == Wait::Try { self.ttl } else { self.ttl.min(WAITING_TTL_MAX) }
+    }
 }
 
 pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
@@ -127,7 +135,7 @@ pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
     // These signals are meant for the command, so ignore them until it has started.
     let _ignored_signals = Signals::for_logging()?;
     let mut options = job.client.options();
-    options.session_ttl = job.ttl;
+    options.session_ttl = job.initial_ttl();
     if let Some(owner) = &job.holder.owner {
         options.owner.clone_from(owner);
     }
@@ -185,7 +193,7 @@ async fn acquire_locks(client: &Client, job: &mut LockJob) -> Result<Option<Mult
         }
         return send_acquire(client, job, request).await;
     }
-    match send_acquire(client, job, client.locks(locks.clone())).await {
+    match acquire_under_own_session(client, job).await {
         // During an upgrade, the cluster may not support sessions yet. Fall back to a dedicated lease.
         Err(Error::Refused { reason, .. })
             if reason == LEVEL_TOO_LOW && job.min_hold.is_none_or(|min| min.is_zero()) =>
@@ -194,6 +202,20 @@ async fn acquire_locks(client: &Client, job: &mut LockJob) -> Result<Option<Mult
         }
         result => result,
     }
+}
+
+async fn acquire_under_own_session(client: &Client, job: &LockJob) -> Result<Option<MultiGuard>, Error> {
+    let request = client.locks(job.locks.clone());
+    if job.initial_ttl() == job.ttl {
+        return send_acquire(client, job, request).await;
+    }
+    // Report a TTL that the cluster rejects now, rather than after the wait.
+    client.session().ttl(job.ttl).open().await?.close().await?;
+    let Some(mut guard) = send_acquire(client, job, request).await? else { return Ok(None) };
+    // After an error, the release must not count as a successful run.
+    guard.set_exit_status(Exit::Internal.code().into());
+    guard.raise_ttl(job.ttl).await?;
+    Ok(Some(guard))
 }
 
 /// Sends the request and waits as specified by `--try` or `--wait`.

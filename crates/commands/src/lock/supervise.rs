@@ -12,7 +12,7 @@ use leasehold_cli_support::output::{format_duration, print_notice, sanitize};
 use leasehold_cli_support::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
-use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report};
+use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report, StopRequest};
 use leasehold_reaper::{ReaperArgs, SignalMargins, descendants, detach_stdio};
 use rustix::process::{Pid, Signal};
 use tokio::process::Child;
@@ -210,6 +210,9 @@ impl<'a> Supervisor<'a> {
                 self.killed_by = Some(signal);
                 let has_terminal = self.terminal.as_ref().is_some_and(Terminal::is_held_by_command);
                 self.was_interrupted = has_terminal && [Signal::INT, Signal::QUIT].contains(&signal);
+                if self.was_interrupted && !self.received_signals.contains(&signal) {
+                    self.to_reaper.send(&Instruction::Interrupted(signal));
+                }
                 self.reclaim_terminal();
             }
         }
@@ -238,8 +241,8 @@ impl<'a> Supervisor<'a> {
         self.is_stop_requested |= signal != Signal::HUP;
         self.record_signal(signal);
         // Programs such as Celery and Terraform stop their children in order, which needs them alive.
-        let is_for_command = signal == Signal::TERM && !self.signal_args.signal_group;
-        self.to_reaper.send(&if is_for_command { Instruction::RequestStop } else { Instruction::Signal(signal) });
+        let is_for_group = signal != Signal::TERM || self.signal_args.signal_group;
+        self.to_reaper.send(&Instruction::Stop(StopRequest { signal, is_for_group }));
     }
 
     fn handle_forwarded_signal(&mut self, signal: Signal) {

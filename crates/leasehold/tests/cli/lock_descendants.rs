@@ -216,18 +216,6 @@ fn command_dies_when_wrapper_and_reaper_are_both_killed() {
     wrapper.signal(Signal::KILL);
 }
 
-/// Simulates `systemctl stop`, which signals every process in the unit.
-#[test]
-fn command_exits_gracefully_when_reaper_also_receives_sigterm() {
-    let graceful_script = "trap 'sleep 0.2; echo told; exit 7' TERM; echo ready; while :; do sleep 0.02; done";
-    let mut fixture = Fixture::start(Cluster::start(), "60s", graceful_script);
-    assert_eq!(fixture.wrapper.read_line(), "ready");
-    kill_process(fixture.reaper_pid(), Signal::TERM).unwrap();
-    fixture.wrapper.signal(Signal::TERM);
-    let run = fixture.wrapper.wait();
-    assert_eq!((run.code, run.stdout.trim()), (7, "told"), "{run:?}");
-}
-
 /// A stopped wrapper can neither renew the lease nor notice that it is expiring.
 #[test]
 fn reaper_kills_descendants_before_expiry_while_wrapper_is_stopped() {

@@ -109,3 +109,26 @@ fn reaper_releases_lock_with_certificate_of_wrapper() {
         assert_released_after_kill(&cluster, directory.path(), &script, || {}, is_free);
     }
 }
+
+/// A waiter that is killed can still be granted the lock, which then lasts as long as the waiter's session.
+#[test]
+fn session_has_its_full_ttl_only_once_the_command_runs() {
+    let cluster = Cluster::start();
+    let session_ttls = || -> Vec<u64> {
+        let listing = cluster.run(["session", "ls", "-o", "json"]).expect_success().json();
+        listing.as_array().unwrap().iter().map(|session| session["ttl_ms"].as_u64().unwrap()).collect()
+    };
+    let (token, _) = cluster.acquire("a");
+    let script = "echo started; exec sleep 600";
+    let mut wrapper =
+        BackgroundProcess::start(&mut cluster.command(["lock", "a", "--ttl", "10m", "--", "sh", "-c", script]));
+    eventually("the waiter", || cluster.waiter_count("a") == 1);
+    assert_eq!(session_ttls(), [30_000]);
+    let rejected = cluster.run(["lock", "a", "--ttl", "2d", "--", "true"]);
+    assert!(rejected.code != 0 && rejected.stderr.contains("ttl"), "a bad TTL must not wait: {rejected:?}");
+    cluster.run(["release", "a", &token]).expect_success();
+    assert_eq!(wrapper.read_line(), "started");
+    assert_eq!(session_ttls(), [600_000]);
+    wrapper.signal(Signal::TERM);
+    assert_eq!(wrapper.wait().code, 143);
+}

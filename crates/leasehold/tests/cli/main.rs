@@ -25,6 +25,7 @@ mod lock_descendants;
 #[cfg(target_os = "linux")]
 mod lock_killed;
 mod lock_modes;
+mod lock_stop;
 mod lock_terminal;
 #[cfg(target_os = "linux")]
 mod lock_transparency;

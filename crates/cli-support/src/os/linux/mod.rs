@@ -20,7 +20,7 @@ mod sockets;
 
 pub use notify::start_relay as start_notify_relay;
 pub use pipe_transfer::{offer_pipes, receive_pipes};
-pub use processes::{Process, all_processes, parent_of};
+pub use processes::{Process, all_processes, ignored_signals, parent_of, pending_signals, shares_control_group};
 pub use sockets::connection_owner;
 
 /// Whether [`become_subreaper`] has an effect.

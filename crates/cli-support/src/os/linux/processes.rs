@@ -5,7 +5,7 @@ use std::{fs, io};
 use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
-use crate::os::ProcessEntry;
+use crate::os::{ProcessEntry, SignalMask};
 
 /// A process, identified by pid and start time so that a reused pid does not compare equal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,6 +30,28 @@ fn read_stat(pid: Pid) -> Option<ProcessEntry> {
 /// Returns the parent of a process, or `None` for the init process or if `/proc` is unavailable.
 pub fn parent_of(pid: Pid) -> Option<Pid> {
     read_stat(pid).map(|entry| entry.parent)
+}
+
+/// Returns the signals that a process has received, but has blocked or not yet handled.
+pub fn pending_signals(pid: Pid) -> Option<SignalMask> {
+    read_signal_mask(pid, "ShdPnd:")
+}
+
+pub fn ignored_signals(pid: Pid) -> Option<SignalMask> {
+    read_signal_mask(pid, "SigIgn:")
+}
+
+fn read_signal_mask(pid: Pid, field: &str) -> Option<SignalMask> {
+    // The name of the process, which is also in that file, need not be UTF-8.
+    let status = fs::read(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    let mask = status.lines().find_map(|line| line.strip_prefix(field))?;
+    u64::from_str_radix(mask.trim(), 16).ok().map(SignalMask)
+}
+
+/// Returns whether a process is in the same control groups as this one.
+pub fn shares_control_group(pid: Pid) -> bool {
+    fs::read(format!("/proc/{}/cgroup", pid.as_raw_nonzero())).ok() == fs::read("/proc/self/cgroup").ok()
 }
 
 /// Parses the parent pid and the start time from `/proc/PID/stat`. The command name in that file may contain any

@@ -16,7 +16,7 @@ mod processes;
 pub use std::env::current_exe;
 
 pub use pipe_transfer::{offer_pipes, receive_pipes};
-pub use processes::{Process, all_processes, parent_of};
+pub use processes::{Process, all_processes, ignored_signals, parent_of, pending_signals, shares_control_group};
 
 /// Orphans become children of the init process, so only their process group identifies them.
 pub const CAN_ADOPT_ORPHANS: bool = false;

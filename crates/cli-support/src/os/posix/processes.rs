@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::os::ProcessEntry;
+use crate::os::{ProcessEntry, SignalMask};
 
 /// A process, identified only by its pid. Use it immediately, before the pid can be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +34,21 @@ pub fn all_processes() -> io::Result<Vec<ProcessEntry>> {
 
 pub fn parent_of(pid: Pid) -> Option<Pid> {
     all_processes().ok()?.into_iter().find(|entry| entry.process.pid == pid).map(|entry| entry.parent)
+}
+
+/// Returns `None`: POSIX cannot read the signals of another process.
+pub fn pending_signals(_: Pid) -> Option<SignalMask> {
+    None
+}
+
+/// Returns `None`, like [`pending_signals`].
+pub fn ignored_signals(_: Pid) -> Option<SignalMask> {
+    None
+}
+
+/// Returns `true`: only Linux has control groups.
+pub fn shares_control_group(_: Pid) -> bool {
+    true
 }
 
 /// Returns the pid and the output of `ps`. The caller receives a SIGCHLD.

@@ -1,0 +1,57 @@
+//! Finds out whether a signal to `leasehold lock` was also sent to the command's processes.
+//!
+//! Docker stops a service by signaling its first process, so the signal must be forwarded. systemd signals every
+//! process of the unit, so a forwarded signal would be the command's second, which Terraform and many other programs
+//! treat as the order to exit without cleanup. The two cases look the same to `leasehold lock`, and no system call
+//! reports which signals another process has handled.
+//!
+//! So the reaper starts a witness beside the command: a `cat` that waits on an empty pipe with all signals blocked. A
+//! signal to every process stays pending there, where the reaper can read it. The reaper cannot be the witness itself,
+//! nor can any other process of this executable: `pkill leasehold` and `kill $(pidof leasehold)` would signal it too,
+//! although they miss the command.
+//!
+//! Without a witness, as on macOS or in an image that has no `cat`, every signal is forwarded.
+
+use std::os::unix::process::CommandExt as _;
+use std::process::{Child, Command, Stdio};
+
+use leasehold_cli_support::os::{self, SignalMask};
+use rustix::process::Pid;
+
+use crate::with_signals_blocked;
+
+/// NixOS has no `/bin/cat`.
+const PROGRAMS: [&str; 2] = ["/bin/cat", "cat"];
+
+/// The witness process. It exits when the reaper does, because its pipe is then closed.
+pub(crate) struct Witness(Child);
+
+impl Witness {
+    pub(crate) fn start() -> Option<Self> {
+        // Without access to a process's signals, a witness is useless.
+        os::pending_signals(rustix::process::getpid())?;
+        PROGRAMS.iter().find_map(|program| {
+            let mut cat = Command::new(program);
+            cat.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).current_dir("/");
+            // In a process group of its own, a signal to the group of the reaper or the command does not reach it.
+            cat.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
+            with_signals_blocked(|| cat.spawn()).ok().map(Self)
+        })
+    }
+
+    pub(crate) fn pid(&self) -> Pid {
+        Pid::from_child(&self.0)
+    }
+
+    /// Returns the signals that the witness has received. They cannot be cleared, except by replacing the witness.
+    pub(crate) fn received(&self) -> SignalMask {
+        os::pending_signals(self.pid()).unwrap_or_default()
+    }
+
+    /// Kills and reaps the witness. The caller must not have reaped it, because its pid could have been reused.
+    pub(crate) fn stop(mut self) {
+        if self.0.kill().is_ok() {
+            let _status = self.0.wait();
+        }
+    }
+}
