@@ -1,5 +1,6 @@
 //! Runs the examples in docs/recipes.md and docs/http.md verbatim, with real nodes and processes.
 
+mod ci;
 mod cron;
 mod deploy;
 pub(crate) mod host;

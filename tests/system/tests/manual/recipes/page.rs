@@ -13,6 +13,9 @@ pub(crate) const CRON_HEADING: &str = "Cron jobs and scripts";
 pub(crate) const DEPLOY_HEADING: &str = "Deploys and Terraform";
 pub(crate) const LEADER_HEADING: &str = "Leader election";
 pub(crate) const METRICS_HEADING: &str = "Lock metrics with OpenTelemetry";
+pub(super) const CI_HEADING: &str = "Several steps of a CI job";
+/// `signals.rs` runs its command, and `tests/run deploy/stops` the whole unit.
+const SYSTEMD_HEADING: &str = "A service under systemd";
 
 pub(crate) fn page_code_blocks(page: &str) -> Result<Vec<CodeBlock>> {
     let file = workspace_root().join("docs").join(page);
@@ -49,10 +52,8 @@ impl Drop for Recipe {
 #[test]
 fn every_recipe_is_tested() -> Result<()> {
     let on_page: BTreeSet<String> = page_code_blocks("recipes.md")?.into_iter().map(|block| block.heading).collect();
-    let tested = BTreeSet::from(
-        [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING, METRICS_HEADING]
-            .map(str::to_owned),
-    );
+    let tested = [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING, METRICS_HEADING];
+    let tested: BTreeSet<String> = tested.into_iter().chain([SYSTEMD_HEADING, CI_HEADING]).map(str::to_owned).collect();
     ensure!(on_page == tested, "the page has {on_page:?}, the tests {tested:?}");
     Ok(())
 }

@@ -16,12 +16,13 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 
 use super::host::Host;
-use super::page::{LEADER_HEADING, page_code_blocks};
+use super::page::{CI_HEADING, LEADER_HEADING, page_code_blocks};
 
 /// Text that identifies each code block of docs/recipes.md that works under a lock, and the name of that lock.
-const RECIPES: [(&str, &str); 8] = [
+const RECIPES: [(&str, &str); 9] = [
     ("celery -A", "celery-beat"),
     ("apscheduler", "jobs"),
+    ("bin/worker", "billing-worker"),
     ("./migrate", "shop/migrations"),
     ("bin/backup", "backup"),
     ("./deploy", "shop/deploy"),
@@ -29,8 +30,12 @@ const RECIPES: [(&str, &str); 8] = [
     ("def lead", "report"),
     ("opentelemetry", "orders/42"),
 ];
-/// Its child ignores both signals, and so outlasts it.
-const SHELL_WORK: &str = "#!/bin/sh\n(trap '' INT TERM; exec flock -F \"$HOME/working\" sleep 1000) &\nwait\n";
+/// Its child ignores both signals, and so outlasts it by two seconds.
+const SHELL_WORK: &str = r#"#!/bin/sh
+cd "$HOME"
+(trap '' INT TERM; exec flock -F working sh -c 'until [ -e signaled ]; do sleep 0.02; done; sleep 2') &
+wait
+"#;
 /// Makes `print` the work. It continues for a second after the signal, unless the signal interrupts it.
 const PYTHON_WORK: &str = r#"
 def print(*_, **__):
@@ -63,9 +68,10 @@ fn wrap(wrapper: &[&str], program: &Command) -> Command {
 }
 
 fn shell_command(text: &str, home: &Path) -> Result<Option<Command>> {
-    let mut line = text.lines().last().context("an empty block")?.replace("/usr/local/bin/", "");
+    let unit_command = text.lines().find_map(|line| line.strip_prefix("ExecStart="));
+    let mut line = unit_command.or(text.lines().last()).context("an empty block")?.replace("/usr/local/bin/", "");
     line = line.trim_start_matches(['0', '3', '*', ' ']).to_owned();
-    let mut scripts = ["migrate", "backup", "deploy"].map(|name| (name, SHELL_WORK.to_owned())).to_vec();
+    let mut scripts = ["migrate", "backup", "deploy", "worker"].map(|name| (name, SHELL_WORK.to_owned())).to_vec();
     if line.contains("celery") {
         let Some(python) = tools::find_python(&["celery"])? else { return Ok(None) };
         fs::write(home.join("tasks.py"), "from celery import Celery\napp = Celery('tasks', broker='memory://')\n")?;
@@ -137,17 +143,19 @@ async fn interrupt_every_recipe(signal: Signal) -> Result<()> {
         headings.insert(&block.heading);
         interrupt(&block.language, &block.text, lock, signal).await.with_context(|| block.text.clone())?;
     }
-    ensure!(blocks.iter().all(|block| headings.contains(&block.heading)), "only these got a signal: {headings:?}");
+    // No process holds the lock of the CI recipe.
+    let is_covered = |heading: &String| headings.contains(heading) || heading == CI_HEADING;
+    ensure!(blocks.iter().all(|block| is_covered(&block.heading)), "only these got a signal: {headings:?}");
     Ok(())
 }
 
-/// Takes longer than 5 s: runs nine programs.
+/// Takes longer than 5 s: runs ten programs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_recipe_frees_its_lock_early_after_sigint() -> Result<()> {
     interrupt_every_recipe(Signal::INT).await
 }
 
-/// Takes longer than 5 s: runs nine programs.
+/// Takes longer than 5 s: runs ten programs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_recipe_frees_its_lock_early_after_sigterm() -> Result<()> {
     interrupt_every_recipe(Signal::TERM).await
