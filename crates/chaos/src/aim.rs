@@ -10,8 +10,8 @@ use super::timeline::{Hold, Timeline};
 const EXPIRIES_PER_RUN: u32 = 6;
 /// A hold that has lasted this long, and twice as long as usual, is hit at any moment.
 const OVERDUE_MIN: Duration = Duration::from_secs(1);
-/// The age at which a lock is first hit that no holder has released yet. It grows with each takeover, so that a long
-/// job is hit at every stage and then finishes.
+/// The age at which a [leader's](Group::is_leader) hold is first hit. It grows with each takeover, so that a long job
+/// is hit at every stage and then finishes.
 const LONG_HOLD_AGE: Duration = Duration::from_millis(250);
 const LONG_HOLD_GROWTH: f64 = 1.5;
 /// How long to wait for a grant, or for a successor. It is multiplied after each miss.
@@ -65,7 +65,7 @@ impl Budget<'_> {
             let kind = self.fault_for(group, wanted, now)?;
             let can_wait = group.evidence() >= TAKEOVERS_MIN || group.misses >= PRIORITY_MISSES_MAX;
             let aim = Aim { group: id, kind, fraction: 0.0, since: now };
-            (!group.hold_times.is_empty() || aim.find(timeline, now).is_some()).then_some((
+            (!group.is_leader() || aim.find(timeline, now).is_some()).then_some((
                 (can_wait, group.attack_time),
                 id,
                 kind,
@@ -94,10 +94,10 @@ impl Aim {
     /// Returns the hold to hit, and when.
     pub(super) fn find(self, timeline: &Timeline, now: Duration) -> Option<(&Hold, Duration)> {
         let (groups, group) = (&timeline.groups, timeline.groups.get(self.group));
-        let (offset, overdue) = if let Some(typical) = group.typical_hold() {
+        let (offset, overdue) = if let Some(typical) = group.job_time() {
             (Some(typical.mul_f64(self.fraction)), OVERDUE_MIN.max(2 * typical))
         } else {
-            let takeovers = if self.kind.causes_takeover() { group.takeovers.min(50) } else { 0 };
+            let takeovers = if self.kind.causes_takeover() { group.leader_takeovers.min(50) } else { 0 };
             (None, LONG_HOLD_AGE.mul_f64(LONG_HOLD_GROWTH.powi(takeovers as i32)))
         };
         let mut holds = timeline.open_holds().rev().map(|(hold, _)| hold).filter(|hold| {
@@ -153,7 +153,12 @@ mod tests {
         let next = |timeline: &Timeline, now| budget.next_group(timeline, FORCE_RELEASE, at(now)).unwrap().0;
         timeline.groups.get_mut(busy).attack_time = at(1);
         assert_eq!([0, 1].map(|now| next(&timeline, now)), [busy, leader]);
-        timeline.groups.get_mut(leader).takeovers = 5;
+        timeline.groups.get_mut(leader).leader_takeovers = 5;
+        assert_eq!([1, 2].map(|now| next(&timeline, now)), [busy, leader]);
+        // A rare release does not make it a lock for short jobs, which would be overdue after a second.
+        let group = timeline.groups.get_mut(leader);
+        group.record_hold_time(Duration::from_millis(10));
+        (group.released_time, group.taken_over_time) = (Duration::from_millis(10), at(3));
         assert_eq!([1, 2].map(|now| next(&timeline, now)), [busy, leader]);
     }
 }

@@ -122,7 +122,9 @@ pub(super) fn record(
             let group = timeline.groups.get_mut(id);
             if is_representative && (!is_successor || group.hold_times.len() < HOLD_TIMES_MIN) {
                 group.record_hold_time(time);
-                group.is_released |= !timeline.is_stopping;
+            }
+            if is_representative && !timeline.is_stopping {
+                group.released_time += time;
             }
             (timeline.last_released, timeline.copies[copy].last_progress) = (Some(token), now);
         }

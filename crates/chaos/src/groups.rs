@@ -28,12 +28,15 @@ pub(super) struct Group {
     pub(super) takeovers: u64,
     /// How often that holder ran afterward.
     pub(super) stale_holders: u64,
-    /// How often a stale holder then showed that its storage had rejected it. Counted only until `is_released` is set.
+    /// How often a stale holder then showed that its storage had rejected it. Counted only for a leader's lock.
     pub(super) rejections: u64,
-    /// Whether a holder has released a lock of its own accord, unlike a leader, which holds it until a fault or the
-    /// end.
-    pub(super) is_released: bool,
-    /// How often no other process got the lock of such a holder.
+    /// How many of the takeovers happened while the lock counted as a leader's.
+    pub(super) leader_takeovers: u64,
+    /// The total time of the holds that their holders released of their own accord.
+    pub(super) released_time: Duration,
+    /// The total time of the holds that ended in a takeover, each up to its fault.
+    pub(super) taken_over_time: Duration,
+    /// How often no other process got the lock of a holder that was frozen or cut off.
     pub(super) uncontended: u64,
     /// The longest of all grants.
     pub(super) ttl: Duration,
@@ -53,17 +56,33 @@ impl Group {
         if self.namespace == "default" { name } else { format!("{name} (namespace {})", sanitize(&self.namespace)) }
     }
 
-    /// Returns the median time of a hold, or `None` if no holder has released a lock of its own accord, as for a leader.
+    /// Returns the median time of a hold, or `None` if no holder has released a lock of its own accord.
     pub(super) fn typical_hold(&self) -> Option<Duration> {
         let mut times = Vec::from(self.hold_times.clone());
         times.sort_unstable();
         times.get(times.len() / 2).copied()
     }
 
+    /// Returns whether the lock counts as a leader's, which it does unless its holders have spent more time in holds
+    /// that they released than in holds that were taken over.
+    ///
+    /// A lock that is taken for each job soon passes that test: a takeover cuts one hold short, and the successor then
+    /// completes a whole one. A leader releases its lock only as an exception, for example after a database error.
+    /// The test compares times rather than counts, because a leader that retries while its database starts can release
+    /// hundreds of times in a second.
+    pub(super) fn is_leader(&self) -> bool {
+        self.released_time <= self.taken_over_time
+    }
+
+    /// Returns how long a holder usually works, or `None` for a leader, whose few releases do not show that.
+    pub(super) fn job_time(&self) -> Option<Duration> {
+        self.typical_hold().filter(|_| !self.is_leader())
+    }
+
     /// Returns the number of stale holders that were at work. A lock that is released is held for the work. A leader
     /// also holds its lock while it is idle, and from outside, its polling and logging look like work.
     pub(super) fn evidence(&self) -> u64 {
-        if self.is_released { self.stale_holders } else { self.rejections }
+        if self.is_leader() { self.rejections } else { self.stale_holders }
     }
 
     pub(super) fn record_hold_time(&mut self, time: Duration) {
@@ -82,7 +101,9 @@ impl Group {
         self.takeovers += other.takeovers;
         self.stale_holders += other.stale_holders;
         self.rejections += other.rejections;
-        self.is_released |= other.is_released;
+        self.leader_takeovers += other.leader_takeovers;
+        self.released_time += other.released_time;
+        self.taken_over_time += other.taken_over_time;
         self.uncontended += other.uncontended;
         self.ttl = self.ttl.max(other.ttl);
         self.min_hold = self.min_hold.max(other.min_hold);

@@ -50,7 +50,7 @@ impl Report<'_> {
                 _ if group.is_excluded => "excluded",
                 Some(_) if group.takeovers == 0 => "untested",
                 Some(_) => "too few",
-                None if !group.is_released && group.takeovers > 0 => "held until a fault",
+                None if group.is_leader() && group.takeovers > 0 => "held until a fault",
                 None => "",
             };
             let [grants, takeovers, stale] =

@@ -15,7 +15,7 @@ use super::timeline::{Hold, Target, Timeline};
 
 /// How long a release that is already in flight takes at most. Such a hold is no target.
 const RELEASE_IN_FLIGHT: Duration = Duration::from_millis(50);
-/// How long a successor is given to work if no hold of its group has ended yet.
+/// How long a successor is given to work if the length of a job is unknown.
 const SUCCESSOR_WORK: Duration = Duration::from_millis(500);
 /// This part of the frozen holders resumes during the successor's work, and the rest after it.
 const RESUMED_DURING_WORK: f64 = 0.75;
@@ -74,7 +74,7 @@ impl Injector<'_> {
     /// turns out to be over, the holder resumes at once, and the next hold is hit earlier.
     async fn freeze_holder(&self, mut aim: Aim, group: &Group) -> Option<Victim> {
         let recorder = self.recorder;
-        let deadline = aim.since + search_timeout(group) + group.typical_hold().unwrap_or_default();
+        let deadline = aim.since + search_timeout(group) + group.job_time().unwrap_or_default();
         loop {
             let find = |timeline: &Timeline| aim.find(timeline, recorder.now()).map(|(hold, due)| (hold.clone(), due));
             let (hold, due) = timeout(deadline.checked_sub(recorder.now())?, recorder.wait_for(find)).await.ok()?;
@@ -85,7 +85,7 @@ impl Injector<'_> {
             if let Some(tree) = self.copies[holder.copy - 1].tree().filter(|_| is_open) {
                 let frozen = tree.freeze(holder.process);
                 let is_hit = if aim.kind == FORCE_RELEASE {
-                    self.set(|conditions| conditions.uninformed = (!group.is_released).then_some(holder));
+                    self.set(|conditions| conditions.uninformed = group.is_leader().then_some(holder));
                     // This may be the group's first grant with a minimum hold.
                     recorder.read(|timeline| self.budget.can_force(timeline.groups.get(aim.group)))
                         && self.operator.force_release(&hold).await
@@ -160,7 +160,7 @@ impl Injector<'_> {
             successor = timeout(reserved + search_timeout(group), successor) => successor.ok(),
             () = self.release_blockers(&victim, group), if is_forced => None,
         };
-        let work = group.typical_hold().unwrap_or(SUCCESSOR_WORK);
+        let work = group.job_time().unwrap_or(SUCCESSOR_WORK);
         if let Some(successor) = &successor {
             let part = step.resumption / RESUMED_DURING_WORK;
             if part < 1.0 {
@@ -186,7 +186,7 @@ impl Injector<'_> {
         let copy = victim.copy;
         drop(victim);
         // The stale holder and its successor finish their work undisturbed.
-        sleep_precisely(group.typical_hold().unwrap_or_default()).await;
+        sleep_precisely(group.job_time().unwrap_or_default()).await;
         if is_uninformed {
             let rejection = recorder.wait_for(|timeline| timeline.copies[copy].stale_token.is_none().then_some(()));
             let _is_not_rejected_yet = timeout(UNINFORMED_TIME, rejection).await;
@@ -198,10 +198,10 @@ impl Injector<'_> {
     /// behind the victim's transaction.
     async fn release_blockers(&self, victim: &Victim, group: &Group) {
         let (recorder, id) = (self.recorder, victim.hold.group);
-        let period = BLOCKED_AFTER + group.lock_delay + group.typical_hold().unwrap_or_default();
+        let period = BLOCKED_AFTER + group.lock_delay + group.job_time().unwrap_or_default();
         let grants = || recorder.read(|timeline| id.map(|id| timeline.groups.get(id).grants));
         let are_others_stuck = |timeline: &Timeline| {
-            !group.hold_times.is_empty()
+            !group.is_leader()
                 && timeline.open_holds().any(|(hold, _)| timeline.groups.are_same(hold.group, id) && !victim.has(hold))
         };
         let mut blocked_periods = 0;
@@ -236,13 +236,10 @@ impl Injector<'_> {
 fn count_takeover(timeline: &mut Timeline, now: Duration, victim: &Victim, token: u64) -> Option<()> {
     let hold = timeline.holds.get(&token).filter(|hold| hold.is_lost && !hold.is_shared)?;
     let (is_taken, is_running) = (victim.successor(timeline, hold).is_some(), timeline.is_holder_running(hold, now));
-    let group = timeline.groups.get_mut(hold.group?);
-    group.takeovers += u64::from(is_taken);
-    group.stale_holders += u64::from(is_taken && is_running);
-    group.uncontended += u64::from(!is_taken && token == victim.hold.token);
-    if is_taken && is_running && !group.is_released {
-        timeline.copies[victim.copy].stale_token = Some(token);
+    if is_taken {
+        return timeline.count_takeover(token, victim.frozen_at, is_running);
     }
+    timeline.groups.get_mut(hold.group?).uncontended += u64::from(token == victim.hold.token);
     Some(())
 }
 

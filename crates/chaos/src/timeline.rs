@@ -227,6 +227,23 @@ impl Timeline {
         self.holds.entry(token).and_modify(|hold| hold.fault = self.faults.len().checked_sub(1));
     }
 
+    /// Counts the takeover of a hold whose holder was frozen or cut off at `hit_at`, and may have run afterward.
+    pub(super) fn count_takeover(&mut self, token: u64, hit_at: Duration, has_run: bool) -> Option<()> {
+        let hold = self.holds.get(&token)?;
+        // An earlier fault may have kept the holder from releasing, so the time up to its end does not count.
+        let disruptions = self.faults.iter().filter(|fault| !fault.kind.is_freeze() && fault.started < hit_at);
+        let settled = disruptions.filter_map(|fault| fault.ended).next_back().map(|ended| ended + SETTLING_TIME);
+        let (copy, group) = (hold.copy()?, self.groups.get_mut(hold.group?));
+        group.taken_over_time += hit_at.saturating_sub(hold.started().max(settled.unwrap_or_default()));
+        group.takeovers += 1;
+        group.stale_holders += u64::from(has_run);
+        group.leader_takeovers += u64::from(group.is_leader());
+        if has_run && group.is_leader() {
+            self.copies[copy].stale_token = Some(token);
+        }
+        Some(())
+    }
+
     /// Counts a line of a copy's output if it shows that the fence has rejected a stale leader. Once several groups
     /// have had takeovers, the error may be about any of them, so the line must also have the token.
     pub(super) fn count_fence_error(&mut self, copy: usize, line: &str) -> Option<()> {

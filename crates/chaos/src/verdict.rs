@@ -183,14 +183,19 @@ impl<'a> Run<'a> {
             "it was only held in shared mode: add a writer".to_owned()
         } else if !can_force && !can_expire {
             format!("its minimum hold of {min_hold} rules out a force-release: add freeze-holder to --faults")
-        } else if !group.is_released && group.stale_holders >= TAKEOVERS_MIN {
+        } else if group.is_leader() && group.stale_holders >= TAKEOVERS_MIN {
             let has_others = self.timeline.groups.iter().filter(|(_, group)| group.takeovers > 0).count() > 1;
             let token = if has_others { " and the token on one line" } else { "" };
+            let (mostly, longer) = if group.released_time.is_zero() {
+                ("", "")
+            } else {
+                ("mostly ", ". If the program already does, its jobs are long: run for longer")
+            };
             format!(
-                "it is held until a fault, so its holders may have been idle. A takeover counts if the stale holder \
+                "it is {mostly}held until a fault, so its holders may have been idle. A takeover counts if the stale holder \
                  prints \"{FENCE_ERROR}\"{token}, or releases the lock before the cluster reports the loss, and {} of {} \
                  did. For this test, make the holder work continuously, for example with a job every 100 ms, fence the \
-                 job, and print the fence's error. Or acquire and release the lock for each job",
+                 job, and print the fence's error. Or acquire and release the lock for each job{longer}",
                 group.rejections, group.stale_holders
             )
         } else if is_too_short && !group.min_hold.is_zero() {
@@ -205,7 +210,7 @@ impl<'a> Run<'a> {
         } else if group.uncontended > 0 {
             let fewer_ids = if group.pattern.contains('*') { "use fewer different ids, " } else { "" };
             format!("no other process took it from a frozen holder: {fewer_ids}take it more often, or add copies")
-        } else if !group.is_released && group.takeovers > 0 {
+        } else if group.is_leader() && group.takeovers > 0 {
             "it is held until a fault, so it is hit less and less often: run for longer".to_owned()
         } else {
             format!("it was granted {}: take it more often, or run for longer", count(group.grants, "time"))
@@ -336,6 +341,75 @@ mod tests {
             assert_eq!(timeline.groups.get(timeline.holds[&103].group.unwrap()).evidence(), rejections, "{line}");
             let expected = if rejections == 3 { Outcome::Passed } else { Outcome::Inconclusive };
             assert_eq!(judge(&timeline, Some(0)).0, expected, "{line}");
+        }
+    }
+
+    /// How a hold ends, and after how many milliseconds.
+    #[derive(Debug, Clone, Copy)]
+    enum Ending {
+        Release(u64),
+        Takeover(u64),
+        /// A takeover after which the stale holder prints the fence's error.
+        Rejection(u64),
+        /// A takeover right after a loss of quorum that lasted for the whole hold.
+        Outage(u64),
+    }
+
+    /// Returns a run with one lock, whose holds end in these ways.
+    fn run_with(endings: &[Ending]) -> Timeline {
+        let (mut timeline, mut now) = (Timeline::with_running_copies(2), 0);
+        for (token, ending) in (1..).zip(endings) {
+            let (Ending::Release(time) | Ending::Takeover(time) | Ending::Rejection(time) | Ending::Outage(time)) =
+                *ending;
+            let (copy, [started, ended]) = (1 + token as usize % 2, [now, now + time].map(Duration::from_millis));
+            timeline.grant(now, copy, "jobs", token);
+            now += time;
+            if let Ending::Release(_) = ending {
+                timeline.log(now, "released", json!({ "token": token }));
+                continue;
+            }
+            let fault = |kind, target, started| Fault {
+                kind,
+                target,
+                description: String::new(),
+                started,
+                ended: Some(ended),
+                is_hit: true,
+            };
+            if let Ending::Outage(_) = ending {
+                timeline.faults.push(fault(FaultKind::LoseQuorum, Target::Nodes(vec![1, 2]), started));
+            }
+            timeline.faults.push(fault(FREEZE_HOLDER, Target::Holder { copy, token }, ended));
+            timeline.log(now, "lost", json!({ "token": token }));
+            timeline.count_takeover(token, ended, true);
+            if let Ending::Rejection(_) = ending {
+                timeline.count_fence_error(copy, FENCE_ERROR);
+            }
+        }
+        timeline
+    }
+
+    #[test]
+    fn lock_is_a_leaders_unless_most_of_its_time_is_in_released_holds() {
+        use Ending::{Outage, Rejection, Release, Takeover};
+        let (idle, jobs) = ([Takeover(2_000)].repeat(5), [Takeover(40), Release(50)].repeat(5));
+        let first_stages = [1_000, 1_500, 2_250, 3_400].map(Takeover).to_vec();
+        for (name, parts, expected) in [
+            ("one error at the start", [vec![Release(5)], idle.clone()], Outcome::Inconclusive),
+            ("one error at the end", [idle.clone(), vec![Release(3_000)]], Outcome::Inconclusive),
+            ("a burst of errors", [[Release(5)].repeat(200), idle.clone()], Outcome::Inconclusive),
+            ("takeovers during that burst", [jobs.clone(), idle], Outcome::Inconclusive),
+            ("an error in every other hold", [vec![], [Takeover(2_000), Release(5)].repeat(5)], Outcome::Inconclusive),
+            ("a fenced leader with an error", [vec![Release(5)], [Rejection(2_000)].repeat(3)], Outcome::Passed),
+            ("short jobs", [vec![], jobs.clone()], Outcome::Passed),
+            ("a short job that could not release", [jobs, vec![Outage(3_000)]], Outcome::Passed),
+            ("long jobs", [first_stages, [Release(4_000)].repeat(3)], Outcome::Passed),
+        ] {
+            let (outcome, reason, ..) = judge(&run_with(&parts.concat()), Some(0));
+            assert!(
+                outcome == expected && (expected == Outcome::Passed || reason.contains("of jobs")),
+                "{name}: {reason}"
+            );
         }
     }
 

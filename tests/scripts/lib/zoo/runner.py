@@ -18,6 +18,8 @@ from . import chaos
 PROGRAMS = {path.stem: path for path in sorted(Path(__file__).with_name("programs").glob("*.*")) if path.stem != "ledger"}
 LEDGER = str(Path(__file__).with_name("programs") / "ledger.py")
 BROKEN_SEEDS, CAUGHT_MIN, CORRECT_SEEDS = 10, 9, 3
+# Faults rarely hit the job of these programs, so their broken forms only have to be kept from passing.
+IDLE_LEADERS = ("scheduled_leader", "resigning_leader")
 
 
 def run(name: str, form: str, seed: int) -> dict[str, Any]:
@@ -38,7 +40,7 @@ def run(name: str, form: str, seed: int) -> dict[str, Any]:
 
 def is_caught(name: str, report: dict[str, Any]) -> bool:
     """Returns whether the run failed for the program's own bug, rather than, say, a check that crashed."""
-    if name == "scheduled_leader" and report.get("result") == "inconclusive":
+    if name in IDLE_LEADERS and report.get("result") == "inconclusive":
         return "may have been idle" in " ".join(report["advice"])
     evidence = report.get("reason", "") if name == "lock_order" else " ".join((report.get("check") or {}).get("output", []))
     return report.get("result") == "failed" and ("a deadlock" if name == "lock_order" else "deposits lost") in evidence
@@ -69,7 +71,7 @@ def main() -> int:
             title = PROGRAMS[name].read_text().partition("\n")[0].strip('"# .')
             print(f"| {title} | {caught} of {len(broken)} | {passed} of {len(correct)} | {takeovers} |", flush=True)
             is_ok &= caught >= CAUGHT_MIN and passed == len(correct)
-            is_ok &= name != "scheduled_leader" or all(each.result().get("result") != "passed" for each in broken)
+            is_ok &= name not in IDLE_LEADERS or all(each.result().get("result") != "passed" for each in broken)
     return int(not is_ok)
 
 
