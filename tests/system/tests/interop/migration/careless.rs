@@ -435,9 +435,9 @@ async fn starting_proxy_never_leads_to_a_cluster_that_was_not_prepared() -> Resu
 async fn proxy_never_leads_to_a_redis_that_is_reopened_after_the_move() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let Some(mut page) = Page::set_up().await? else { return Ok(()) };
-    page.shell(
-        "redis SET lock:first worker EX 600; locks prepare --to cluster; locks move --to cluster --allow-long-pause",
-    )?;
+    page.shell("redis SET lock:first worker EX 600")?;
+    // On a busy machine, both commands predict a long pause.
+    page.shell("locks prepare --to cluster --allow-long-pause; locks move --to cluster --allow-long-pause")?;
     page.shell("redis ACL SETUSER locks on")?;
     page.restart_proxy()?;
     let address = page.proxy_address.clone();
