@@ -293,8 +293,8 @@ fn rustdoc_tier() -> LongTier {
 fn portability_tier() -> LongTier {
     let type_check = |system| SliceStep::Script("tests/scripts/check/portability", split_args(system));
     let tests = "test --locked --workspace --features leasehold/posix-fallbacks --test cli --test tools -- \
-                 chaos:: demo:: dev_ lock:: lock_descendants:: lock_killed:: lock_terminal:: lock_transparency:: \
-                 --skip each_group_is_attacked";
+                 chaos:: demo:: dev_ lock:: lock_descendants:: lock_killed:: lock_stop:: lock_terminal:: \
+                 lock_transparency:: --skip each_group_is_attacked";
     let slices = [
         ("macos", vec![type_check("macos")]),
         ("oldest-rust", vec![type_check("linux")]),
