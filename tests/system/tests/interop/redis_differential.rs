@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use leasehold_system_tests::{acquire_cluster_permit, test_seed};
+use leasehold_testkit::clock::Moment;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
 use leasehold_testkit::third_party::{RedisServer, RespConnection, encode_resp_command, tools};
 
@@ -13,12 +14,14 @@ use crate::differential::generate::{Command, CommandGenerator, Step};
 use crate::differential::known_differences::KnownDifference;
 use crate::differential::scripts::SCRIPTS;
 
-/// Allowed difference between TTL values. It covers the latency of a command on a busy machine.
+/// Allowed difference between TTL values, in addition to the time that the sequence has taken so far. That time bounds
+/// the delay between the two servers' executions of a command.
 const TTL_TOLERANCE_MS: i64 = 10_000;
 const STEPS_PER_SEED: usize = 350;
 const SEED_COUNT: u64 = 12;
 const CONNECTION_COUNT: usize = 3;
-const SHORT_TTL_MS: &str = "150";
+/// This is below `ttl-min`, so a node rounds it up.
+const SHORT_TTL_MS: &str = "50";
 /// Number of recent commands included in a failure message.
 const RECENT_COMMANDS_MAX: usize = 12;
 
@@ -26,6 +29,7 @@ const RECENT_COMMANDS_MAX: usize = 12;
 struct ServerPair {
     redis: Vec<RespConnection>,
     leasehold: Vec<RespConnection>,
+    started_at: Moment,
     recent_commands: VecDeque<String>,
     /// Keys that may have no TTL in Redis.
     keys_without_ttl: BTreeSet<String>,
@@ -39,6 +43,7 @@ impl ServerPair {
         let mut servers = Self {
             redis: Vec::new(),
             leasehold: Vec::new(),
+            started_at: Moment::now(),
             recent_commands: VecDeque::new(),
             keys_without_ttl: BTreeSet::new(),
             replies_compared: 0,
@@ -101,7 +106,8 @@ impl ServerPair {
     /// Compares two replies and fails on an unknown difference. Returns whether the servers' states may have diverged.
     fn compare_replies(&mut self, command: &Command, redis: &[u8], node: &[u8]) -> Result<bool> {
         self.replies_compared += 1;
-        if redis == node || (command.returns_ttl && ttls_are_close(redis, node)) {
+        let tolerance_ms = TTL_TOLERANCE_MS + i64::try_from(self.started_at.elapsed().as_millis())?;
+        if redis == node || (command.returns_ttl && ttls_are_close(redis, node, tolerance_ms / command.ttl_unit_ms)) {
             self.track_keys_without_ttl(command, redis);
             return Ok(false);
         }
@@ -157,13 +163,13 @@ fn format_command(command: &Command) -> String {
     command.args.iter().map(|arg| format_reply(arg)).collect::<Vec<_>>().join(" ")
 }
 
-/// Returns whether both replies are positive TTLs within the tolerance of each other.
-fn ttls_are_close(redis: &[u8], node: &[u8]) -> bool {
+/// Returns whether both replies are positive TTLs within `tolerance` of each other.
+fn ttls_are_close(redis: &[u8], node: &[u8], tolerance: i64) -> bool {
     let number = |reply: &[u8]| -> Option<i64> {
         std::str::from_utf8(reply).ok()?.strip_prefix(':')?.strip_suffix("\r\n")?.parse().ok()
     };
     matches!((number(redis), number(node)), (Some(redis), Some(node))
-        if redis > 0 && node > 0 && (redis - node).abs() <= TTL_TOLERANCE_MS)
+        if redis > 0 && node > 0 && (redis - node).abs() <= tolerance)
 }
 
 /// Returns options with permissive policies, because Redis has no such restrictions.
@@ -257,11 +263,12 @@ async fn two_redis_servers_return_identical_replies() -> Result<()> {
     Ok(())
 }
 
+/// Every commit runs the same sequences. The slow tests add a random one.
+///
 /// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_replies_match_redis() -> Result<()> {
-    let random_seed = test_seed("single_node_replies_match_redis");
-    compare_with_nodes("single_node_replies_match_redis", 1, (1..=SEED_COUNT).chain([random_seed])).await
+    compare_with_nodes("single_node_replies_match_redis", 1, 1..=SEED_COUNT).await
 }
 
 /// Takes longer than 5 s: it sends thousands of commands to two servers.

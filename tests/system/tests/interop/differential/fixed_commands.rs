@@ -1,6 +1,7 @@
 //! Fixed command lines. `KEY` is replaced with one of the generated keys.
 
-/// Commands that trigger each validation error or exceed a node's limits.
+/// Commands that trigger each validation error or exceed a node's limits. None may acquire a lock with a short
+/// TTL, because later replies would then depend on the time at which each server expires it.
 pub(crate) const INVALID_COMMANDS: &[&str] = &[
     "GET",
     "GET KEY KEY",
@@ -16,7 +17,7 @@ pub(crate) const INVALID_COMMANDS: &[&str] = &[
     "SET KEY w1 PX 1000 EX 1",
     "SET KEY w1 NX PX 1.5",
     "SET KEY w1 BX 5",
-    "SET KEY w1 NX PX 50",
+    "SET KEY w1 NX PX 86400001",
     "SET KEY w1 NX EX 100000",
     "EXPIRE KEY 100000",
     "SETNX KEY",

@@ -28,6 +28,8 @@ pub(crate) struct Command {
     pub(crate) keys: Vec<String>,
     /// Whether integers in the reply are TTLs.
     pub(crate) returns_ttl: bool,
+    /// The unit of those TTLs.
+    pub(crate) ttl_unit_ms: i64,
     /// Whether the result depends on the remaining TTL.
     pub(crate) depends_on_ttl: bool,
     /// Whether the command is a script that raises an error.
@@ -38,9 +40,9 @@ pub(crate) struct Command {
 
 const KEY_COUNT: usize = 4;
 const OWNERS: [&str; 7] = ["w1", "w2", "w3", "42", "3.0", "with a space", "ünï©ode"];
-/// The values are far apart, so that the time elapsed during a run cannot change the result of comparing two TTLs.
-pub(super) const TTLS_MS: [u64; 4] = [60_000, 200_000, 900_000, 3_600_000];
-const EXPIRE_COMMAND_TTLS_MS: [u64; 3] = [120_000, 500_000, 2_000_000];
+/// The values are long and far apart, so that a slow run neither expires a lock nor changes the order of two TTLs.
+pub(super) const TTLS_MS: [u64; 4] = [600_000, 2_000_000, 9_000_000, 36_000_000];
+const EXPIRE_COMMAND_TTLS_MS: [u64; 3] = [1_200_000, 5_000_000, 20_000_000];
 const PIPELINE_DEPTH_MAX: usize = 6;
 
 pub(crate) struct CommandGenerator {
@@ -176,7 +178,7 @@ impl CommandGenerator {
     }
 
     fn random_ttl_args(&mut self) -> Vec<String> {
-        let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000);
+        let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&TTLS_MS[0]);
         if self.rng.random() {
             vec![self.randomize_case("px"), ms.to_string()]
         } else {
@@ -220,8 +222,9 @@ impl CommandGenerator {
                 single_key_command(vec!["GETRANGE".into(), key.clone(), range.0.to_string(), range.1.to_string()])
             }
             10 | 11 => {
-                let word = if self.rng.random() { "ttl" } else { "pttl" };
-                Command::new(vec![self.randomize_case(word), key.clone()], vec![key.clone()], true)
+                let (word, ttl_unit_ms) = if self.rng.random() { ("ttl", 1000) } else { ("pttl", 1) };
+                let args = vec![self.randomize_case(word), key.clone()];
+                Command { ttl_unit_ms, ..Command::new(args, vec![key], true) }
             }
             12 | 13 => self.expire_command(key),
             14 => {
@@ -236,7 +239,7 @@ impl CommandGenerator {
                 Command::new([vec![self.randomize_case(word)], keys.clone()].concat(), keys, false)
             }
             16 => {
-                let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000);
+                let ms = *TTLS_MS.choose(&mut self.rng).unwrap_or(&TTLS_MS[0]);
                 let (word, time) = if self.rng.random() { ("psetex", ms) } else { ("setex", ms / 1000) };
                 single_key_command(vec![self.randomize_case(word), key.clone(), time.to_string(), self.random_owner()])
             }
@@ -256,7 +259,7 @@ impl CommandGenerator {
     fn expire_command(&mut self, key: String) -> Command {
         // No TTL is used twice: `GT` would then depend on whether a millisecond has passed in between.
         self.expire_command_count += 1;
-        let ms = EXPIRE_COMMAND_TTLS_MS.choose(&mut self.rng).unwrap_or(&120_000) + self.expire_command_count * 1000;
+        let ms = EXPIRE_COMMAND_TTLS_MS.choose(&mut self.rng).unwrap_or(&TTLS_MS[0]) + self.expire_command_count * 1000;
         let mut args = if self.rng.random() {
             vec![self.randomize_case("pexpire"), key.clone(), ms.to_string()]
         } else {
@@ -294,10 +297,11 @@ impl CommandGenerator {
             args.push(self.random_owner());
         }
         if script.args == ScriptArgs::OwnerAndTtl {
-            args.push(TTLS_MS.choose(&mut self.rng).unwrap_or(&60_000).to_string());
+            args.push(TTLS_MS.choose(&mut self.rng).unwrap_or(&TTLS_MS[0]).to_string());
         }
         let depends_on_ttl = script.body.contains("ttl");
-        Command { depends_on_ttl, ..Command::new(args, keys, script.returns_ttl) }
+        let ttl_unit_ms = if script.body.contains("'ttl'") { 1000 } else { 1 };
+        Command { ttl_unit_ms, depends_on_ttl, ..Command::new(args, keys, script.returns_ttl) }
     }
 
     /// Generates commands that load a script, check that it exists, and run it by its SHA-1.
@@ -331,6 +335,7 @@ impl Command {
             args: args.into_iter().map(String::into_bytes).collect(),
             keys,
             returns_ttl,
+            ttl_unit_ms: 1,
             depends_on_ttl: returns_ttl,
             is_failing_script: false,
             allowed_difference: None,

@@ -23,7 +23,8 @@ const ENTER_FENCED: &str = "
     redis.call('hincrby', lock, owner, 1)
     redis.call('pexpire', lock, ARGV[2])
     return token";
-/// Returns the remaining hold count. With a second key, records it in that latch for retries.
+/// Returns the remaining hold count. With a second key, records it in that latch for retries, for as long as a node
+/// keeps a latch.
 const LEAVE: &str = "
     local lock, latch, owner = KEYS[1], KEYS[2], ARGV[1]
     local recorded = latch and redis.call('get', latch)
@@ -31,7 +32,7 @@ const LEAVE: &str = "
     if redis.call('hexists', lock, owner) ~= 1 then return nil end
     local count = redis.call('hincrby', lock, owner, -1)
     if count < 1 then redis.call('del', lock) else redis.call('pexpire', lock, ARGV[2]) end
-    if latch then redis.call('set', latch, count, 'px', 120000) end
+    if latch then redis.call('set', latch, count, 'px', 300000) end
     return count";
 const RENEW: &str = "
     local renewed = {}
@@ -47,7 +48,7 @@ const RELEASE_AND_SIGNAL: &str = "
     if redis.call('get', KEYS[1]) ~= ARGV[1] then return 0 end
     redis.call('del', KEYS[2])
     redis.call('lpush', KEYS[2], 1)
-    redis.call('pexpire', KEYS[2], 60000)
+    redis.call('pexpire', KEYS[2], 600000)
     return redis.call('del', KEYS[1])";
 
 /// Weighted pipelines. [`LockViewGenerator::next_pipeline`] replaces the words that start with `$`.
@@ -60,7 +61,7 @@ const PIPELINES: &[(u32, &[&str])] = &[
     (4, &["GET $latch", "EXISTS $latch", "PTTL $latch", "DEL $latch", "EXISTS $latch", "HGET $hash $owner"]),
     (2, &["DEL $latch", "EVAL $leave 2 $hash $latch $owner $ttl"]),
     // This is the longest TTL, because a node never shortens locks that it renews together.
-    (5, &["EVAL $renew 2 $hash $other_hash 3600000 $owner w1", "PTTL $hash", "PTTL $other_hash"]),
+    (5, &["EVAL $renew 2 $hash $other_hash 36000000 $owner w1", "PTTL $hash", "PTTL $other_hash"]),
     (5, &["HEXISTS $hash $owner", "HGET $hash $owner", "EXISTS $hash"]),
     (2, &["MULTI", "HINCRBY $hash $owner 2", "PEXPIRE $hash $ttl", "EXEC"]),
     (2, &["EVAL $enter 1 $hash $owner $ttl", "HINCRBY $hash $owner 1", "PTTL $hash"]),
