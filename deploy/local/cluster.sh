@@ -98,10 +98,22 @@ pid_of() {
     case $(command_line "$pid") in *"--data-dir $dir/node-$1 "*) echo "$pid" ;; *) return 1 ;; esac
 }
 
+process_state() { { ps -p "$1" -o stat= || sed 's/.*) \(.\).*/\1/' "/proc/$1/stat"; } 2>/dev/null; }
+
+# Succeeds if process $1 has exited. pid_of cannot show that: a process lacks the node's command line while it starts,
+# and loses it at its exit before it closes its ports.
+has_exited() {
+    case $(process_state "$1") in
+        Z*l*) return 1 ;; # Only its main thread has exited.
+        '' | Z*) ;;
+        *) return 1 ;;
+    esac
+}
+
 state_of() {
     local pid
     pid=$(pid_of "$1") || { echo down; return; }
-    case $(ps -p "$pid" -o stat= 2>/dev/null || sed 's/.*) //' "/proc/$pid/stat") in
+    case $(process_state "$pid") in
         T*) echo "stopped (pid $pid)" ;;
         *) echo "running (pid $pid)" ;;
     esac
@@ -169,7 +181,7 @@ end_node() {
     kill -CONT "$pid" 2>/dev/null || true
     kill -TERM "$pid" 2>/dev/null || true
     for ((tries = 0; tries < 100; tries++)); do
-        pid_of "$1" >/dev/null || break
+        ! has_exited "$pid" || break
         sleep 0.1
     done
     kill_node "$1"
@@ -179,7 +191,7 @@ kill_node() {
     local pid
     if pid=$(pid_of "$1"); then
         kill -KILL "$pid" 2>/dev/null || true
-        while pid_of "$1" >/dev/null; do sleep 0.05; done
+        until has_exited "$pid"; do sleep 0.05; done
     fi
     rm -f "$dir/node-$1.pid"
 }
@@ -243,7 +255,9 @@ print_missing_nodes() {
 need_all_running() {
     local i
     for ((i = 1; i <= $(node_count); i++)); do
-        pid_of "$i" >/dev/null || { tail -n 5 "$dir/node-$i.log" >&2; fail "node $i exited; see $dir/node-$i.log"; }
+        has_exited "$(cat "$dir/node-$i.pid")" || continue
+        tail -n 5 "$dir/node-$i.log" >&2
+        fail "node $i exited; see $dir/node-$i.log"
     done
 }
 

@@ -131,6 +131,20 @@ fn up_reports_what_it_waits_for_and_gives_up() -> Result<()> {
     Ok(())
 }
 
+/// On a busy machine, a node's process lacks its command line for a while, both before `exec` and during its exit.
+#[test]
+fn script_waits_for_node_that_starts_and_exits_slowly() -> Result<()> {
+    let mut script = ClusterScript::new()?;
+    let slow_exit = r#"trap 'kill $!; wait; exec sh -c "sleep 1; touch \"\$0\"" "$0.exited"' TERM"#;
+    script.wrap_binary(&format!(r#"case "$*" in *--data-dir*) {slow_exit}; "$real" "$@" & wait; exit ;; esac"#))?;
+    let mut up = script.command(workspace_root().join("deploy/local/cluster.sh"));
+    let up = up.args(["up", "1"]).env("BASH_FUNC_nohup%%", r#"() { sleep 2; exec nohup "$@"; }"#).output()?;
+    ensure!(up.status.success(), "{}", String::from_utf8_lossy(&up.stderr));
+    script.run_ok(&["down"])?;
+    ensure!(script.binary.with_extension("exited").exists(), "down returned before the node had exited");
+    Ok(())
+}
+
 #[test]
 fn up_does_not_mistake_another_cluster_for_its_own() -> Result<()> {
     let (first, mut second) = (ClusterScript::new()?, ClusterScript::new()?);
