@@ -130,7 +130,8 @@ async fn permissions_match_table_and_denied_calls_write_no_log_entry() {
     dump_log(&dir.path().join("node"), &mut dump).unwrap();
     for line in String::from_utf8(dump).unwrap().lines() {
         let entry: Value = serde_json::from_str(line).unwrap();
-        let is_anonymous = |command: &Value| command["principal"].is_null() && command["operation"] != "Tick";
+        let is_from_leader = |operation: &Value| operation == "Tick" || operation.get("RaiseTokens").is_some();
+        let is_anonymous = |command: &Value| command["principal"].is_null() && !is_from_leader(&command["operation"]);
         let has_anonymous = entry["commands"].as_array().unwrap().iter().any(is_anonymous);
         assert!(entry["index"].as_u64() <= Some(required_at) || !has_anonymous, "{line}");
         assert!(!line.contains(r#""Refused":{"Denied""#), "{line}");
