@@ -21,15 +21,15 @@ use crate::error::Error;
 use crate::options::ClientOptions;
 use crate::runtime::with_timeout;
 
-/// How long to wait for a response that reports a leader, after one node has responded without one.
+/// How long to wait for a response that reports a leader, after one member has responded without one.
 const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// Maximum size of a backup response. A backup of 10,000 namespaces that each override every limit is about 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
 pub(super) type ClusterClient = ClusterServiceClient<AuthChannel>;
 
-/// Returns the cluster status. Queries all endpoints concurrently, and uses the first response that reports a leader,
-/// or any response if none does.
+/// Returns the cluster status. Queries all endpoints concurrently, and uses the first response from a member that
+/// reports a leader. Failing that, it prefers a member to a node that has yet to join, such as one that lost its data.
 pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, Error> {
     query_status(options, &StatusRequest::default()).await
 }
@@ -43,19 +43,28 @@ async fn query_status(options: &ClientOptions, request: &StatusRequest) -> Resul
     options.validate()?;
     let mut responses: FuturesUnordered<_> =
         options.endpoints.iter().map(|address| fetch_status(options, address, request.clone())).collect();
-    let mut leaderless = None;
+    let mut best: Option<StatusResponse> = None;
     let mut problems = Vec::new();
     let first_wait = options.connect_timeout.saturating_mul(3).saturating_add(options.call_timeout);
     loop {
-        let timeout = if leaderless.is_some() { LEADER_STATUS_TIMEOUT } else { first_wait };
+        let timeout = if best.as_ref().is_some_and(is_from_member) { LEADER_STATUS_TIMEOUT } else { first_wait };
         match with_timeout(timeout, responses.next()).await.flatten() {
-            Some(Ok(status)) if status.leader.is_some() => return Ok(status),
-            Some(Ok(status)) => leaderless = Some(status),
+            Some(Ok(status)) if is_from_member(&status) && status.leader.is_some() => return Ok(status),
+            Some(Ok(status)) => {
+                let rank = |status: &StatusResponse| (is_from_member(status), status.leader.is_some());
+                best = best.into_iter().chain([status]).max_by_key(rank);
+            }
             Some(Err(problem)) => problems.push(problem),
             None => break,
         }
     }
-    leaderless.ok_or_else(|| Error::Unavailable { message: problems.join("; ") })
+    best.ok_or_else(|| Error::Unavailable { message: problems.join("; ") })
+}
+
+/// A node that has yet to join lists only itself, or the members as of the entries that it has replayed so far.
+fn is_from_member(status: &StatusResponse) -> bool {
+    let is_joining = status.nodes.iter().any(|node| node.id == status.node_id && node.catching_up.is_some());
+    !status.cluster_id.is_empty() && !is_joining
 }
 
 async fn fetch_status(

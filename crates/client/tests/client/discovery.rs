@@ -1,6 +1,6 @@
 //! Tests of node discovery.
 
-use leasehold_client::{Client, ClientOptions};
+use leasehold_client::{Client, ClientOptions, cluster_status};
 use leasehold_proto::v1;
 
 use crate::support::FakeCluster;
@@ -37,4 +37,21 @@ async fn failover_uses_only_discovered_nodes_of_same_cluster() {
     assert_eq!(call.node, 2);
     call.reply_released(true, v1::LossReason::Unspecified).await;
     assert!(releasing.await.unwrap().unwrap().released);
+}
+
+#[tokio::test]
+async fn cluster_status_prefers_member_to_node_that_has_yet_to_join() {
+    let cluster = FakeCluster::start(3).await;
+    let member = v1::StatusResponse { node_id: 1, leader: None, ..status_with_members("c1", &[&cluster.endpoints[0]]) };
+    let emptied = v1::StatusResponse { node_id: 2, ..Default::default() };
+    let own_row = v1::NodeStatus { id: 3, catching_up: Some(0), ..Default::default() };
+    let joining = v1::StatusResponse { node_id: 3, nodes: vec![own_row], ..status_with_members("c1", &[]) };
+    let mut statuses = [member, emptied, joining];
+    for _ in 0..statuses.len() {
+        statuses.rotate_left(1);
+        for (served, status) in cluster.cluster_status.iter().zip(&statuses) {
+            *served.lock().unwrap() = status.clone();
+        }
+        assert_eq!(cluster_status(&ClientOptions::new(&cluster.endpoints)).await.unwrap().node_id, 1);
+    }
 }
