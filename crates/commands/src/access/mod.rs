@@ -9,9 +9,7 @@ mod require;
 
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{
-    self, Format, format_duration_ms, print_notice, print_output, sanitize, shell_quote,
-};
+use leasehold_cli_support::output::{self, Format, print_notice, print_output, sanitize, shell_quote};
 use leasehold_client::{
     AccessChange, AccessEntry, ClientOptions, DropOldAccess, ListAccessResponse, RevokeAccess, RotateAccess,
 };
@@ -117,7 +115,7 @@ pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
     let ListAccessResponse { entries, required, .. } = list_access(&args.connection.client_options()).await?;
     let json = AccessJson { required, principals: entries.iter().map(PrincipalJson::from).collect() };
     print_result(args.output.output, &json, || {
-        output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL", "AGE"], entries.iter().map(principal_row));
+        output::print_table(["NAME", "ROLE", "NAMESPACES", "CREDENTIAL"], entries.iter().map(principal_row));
         changed_password_notices(&entries).for_each(|notice| print_notice(&notice));
         print_notice(if required {
             "leasehold: authentication is required: anonymous clients are rejected"
@@ -223,9 +221,8 @@ fn credential_text(entry: &AccessEntry) -> String {
     }
 }
 
-fn principal_row(entry: &AccessEntry) -> [String; 5] {
-    let age = format_duration_ms(entry.age_ms / 1_000 * 1_000);
-    [entry.name.clone(), role_name(entry), entry.namespaces.join(","), credential_text(entry), age]
+fn principal_row(entry: &AccessEntry) -> [String; 4] {
+    [entry.name.clone(), role_name(entry), entry.namespaces.join(","), credential_text(entry)]
 }
 
 #[cfg(test)]
