@@ -1,7 +1,8 @@
 //! The `leasehold cluster` subcommands.
 
 pub(crate) mod can_stop;
-mod closed_namespaces;
+pub(crate) mod closed_namespaces;
+mod down_nodes;
 mod encryption;
 mod endpoints;
 mod format_level;

@@ -11,6 +11,7 @@ use leasehold_cli_support::{output, output_queue};
 use leasehold_platform::settings;
 use tokio::runtime::Runtime;
 
+mod certificate_warning;
 mod cli;
 mod command_line;
 mod commands;

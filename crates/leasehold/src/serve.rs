@@ -23,7 +23,7 @@ use tracing::{error, info, warn};
 
 use crate::config::{self, Settings};
 use crate::systemd::SystemdNotifier;
-use crate::{logging, service_user, shutdown_noise};
+use crate::{certificate_warning, logging, service_user, shutdown_noise};
 
 pub(crate) use crate::config::ServeArgs;
 
@@ -181,6 +181,9 @@ impl RunningNode {
                 "the open file limit is low, and each client connection needs a file descriptor: raise LimitNOFILE or \
                  ulimit -n"
             );
+        }
+        if let Some(security) = &frontend.security {
+            runtime::spawn(certificate_warning::run(node_id, security.tls.clone()));
         }
         let peer_port = Listener::from(listeners.peer);
         let peer_port = match &frontend.security {

@@ -305,6 +305,10 @@ pub trait Dial: Send + Sync + 'static {
     fn present_secrets(&self) -> Vec<String> {
         self.secrets().to_vec()
     }
+    /// Returns the remaining validity of a node's own certificate chain.
+    fn certificate_expires_in(&self) -> Option<Duration> {
+        None
+    }
     /// Returns whether a client's traffic is protected from eavesdropping.
     fn is_encrypted(&self) -> bool {
         false
@@ -440,6 +444,12 @@ impl Dialer {
     #[must_use]
     pub fn present_secrets(&self) -> Vec<String> {
         self.transport.present_secrets()
+    }
+
+    /// Returns the remaining validity of a node's own certificate chain, or `None` if this is not a node with TLS.
+    #[must_use]
+    pub fn certificate_expires_in(&self) -> Option<Duration> {
+        self.transport.certificate_expires_in()
     }
 
     /// Resolves the host of `address` and waits for the result. Without this call, connections may use cached addresses

@@ -56,6 +56,15 @@ impl HealthReport {
         Self { health: "degraded", reason: problems.join("; "), exit: EXIT_TEMPFAIL }
     }
 
+    /// Adds problems that the status does not show. They degrade a cluster that is available.
+    #[must_use]
+    pub fn with_problems(self, problems: &[String]) -> Self {
+        if problems.is_empty() || self.exit == Exit::Unavailable {
+            return self;
+        }
+        Self { health: "degraded", reason: format!("{}; {}", problems.join("; "), self.reason), exit: EXIT_TEMPFAIL }
+    }
+
     pub fn unavailable(reason: String) -> Self {
         Self { health: "unavailable", reason, exit: Exit::Unavailable }
     }

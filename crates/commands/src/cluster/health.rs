@@ -5,18 +5,20 @@ use std::time::Duration;
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::{CheckError, EXIT_TEMPFAIL, HealthReport, fetch_status};
+use leasehold_cli_support::health::{CheckError, HealthReport, fetch_status};
 use leasehold_cli_support::output::{self, Format};
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
 
 use super::closed_namespaces::ClosedNamespace;
+use super::down_nodes;
 use super::endpoints::EndpointCheck;
 
 pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, and after the stated number of failures; \
      75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, a link is \
      broken, a node does not respond at its address in --endpoints, or a restore or an interrupted move has closed a namespace to Redis \
-     clients; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required.";
+     clients; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required. Warnings, as of \
+     clock skew or a certificate that expires within a week, go to stderr and do not affect the exit code.";
 
 /// How often a command that waits for the cluster checks it.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,32 +37,38 @@ pub struct HealthArgs {
 pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
     let (options, clock) = (args.connection.client_options(), Clock::system());
     let start = clock.now();
-    let (report, endpoints) = loop {
+    let (report, endpoints, status) = loop {
         let (mut report, status) = match fetch_status(&options).await {
             Ok(status) => (HealthReport::from_status(&status), Some(status)),
             Err(error) => (HealthReport::unavailable(explain_outage(&options, error).await?), None),
         };
         let mut endpoints = EndpointCheck::default();
-        if let Some(status) = status.filter(|_| report.exit != Exit::Unavailable) {
+        if let Some(status) = status.as_ref().filter(|_| report.exit != Exit::Unavailable) {
+            let others = down_nodes::without_down_nodes(&options, status);
             let mut problems;
             (endpoints, problems) =
-                tokio::join!(EndpointCheck::run(&options), ClosedNamespace::find_problems(&options, &status));
+                tokio::join!(EndpointCheck::run(&others), ClosedNamespace::find_problems(&options, status));
             problems.extend_from_slice(&endpoints.problems);
-            if !problems.is_empty() {
-                let reason = format!("{}; {}", problems.join("; "), report.reason);
-                report = HealthReport { health: "degraded", reason, exit: EXIT_TEMPFAIL };
-            }
+            report = report.with_problems(&problems);
         }
         if report.exit == Exit::Ok || clock.now().since(start) >= args.wait.unwrap_or_default() {
-            break (report, endpoints);
+            break (report, endpoints, status.unwrap_or_default());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     };
     endpoints.print_unknown_addresses();
+    if !status.advice.is_empty() {
+        output::print_notice(&format!("leasehold: warning: {}", status.advice));
+    }
     match args.output.output {
         Format::Json => output::print_json(&report)?,
         Format::Table => output::print_output(&format!("{}: {}", report.health, report.reason)),
     };
+    if args.output.output == Format::Table {
+        for line in down_nodes::probe(&options, &status).await {
+            output::print_notice(&format!("leasehold: {line}"));
+        }
+    }
     Ok(report.exit)
 }
 

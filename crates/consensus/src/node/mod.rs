@@ -421,6 +421,7 @@ impl RaftInstance {
             version: crate::types::build_id::full_version(),
             encryption: self.transport.tls_mode().to_owned(),
             secrets: self.transport.secret_names(),
+            certificate_expires_in: self.transport.certificate_expires_in(),
             link_stats: self.transport.links.stats(),
             leader_priority: self.options.leader_priority,
             suspends_priorities: self.leadership.suspends_priorities(),

@@ -284,6 +284,7 @@ impl Peer for PeerService {
             replaced,
             encryption: self.transport.tls_mode().to_owned(),
             secrets: self.transport.secret_names(),
+            certificate_expires_secs: self.transport.certificate_expires_in().map(|left| left.as_secs()),
             redis_address: redis.data.address,
             is_redis_address_configured: redis.data.is_configured,
             sentinel_address: sentinel.address,

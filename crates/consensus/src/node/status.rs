@@ -1,8 +1,10 @@
 //! The status that a node reports about itself and its cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use leasehold_platform::tls::expiry_warning;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, LEVEL_MIN, LogTime};
 
@@ -71,6 +73,8 @@ pub struct NodeState {
     /// The public names of the secrets that the node trusts. It uses the first one itself. Empty if it has none or did
     /// not report them.
     pub secrets: Vec<String>,
+    /// The remaining validity of the node's certificate chain. `None` if it has none or did not report it.
+    pub certificate_expires_in: Option<Duration>,
     /// The node's round trips and clock skew. Empty if not reported.
     pub link_stats: LinkStats,
     /// The node's leader priority. Leadership returns to the healthy voter with the highest one.
@@ -131,7 +135,8 @@ pub(crate) fn operator_advice(
         clock_skew,
         priorities,
     ];
-    let items: Vec<String> = all.into_iter().flatten().collect();
+    let certificates = members.iter().filter_map(|node| expiry_warning(node.id, node.certificate_expires_in?));
+    let items: Vec<String> = certificates.chain(all.into_iter().flatten()).collect();
     (!items.is_empty()).then(|| items.join("; "))
 }
 
@@ -279,6 +284,7 @@ async fn query_member(transport: &Transport, id: RaftId, member: Member) -> Node
         version: response.version,
         encryption: response.encryption,
         secrets: response.secrets,
+        certificate_expires_in: response.certificate_expires_secs.map(Duration::from_secs),
         progress: response.progress.map(Progress::from),
         listed: response.listed,
         waiting: response.waiting,

@@ -121,6 +121,10 @@ impl Transport {
         self.dialer.present_secrets()
     }
 
+    pub(crate) fn certificate_expires_in(&self) -> Option<Duration> {
+        self.dialer.certificate_expires_in()
+    }
+
     /// Returns a client for the member's most likely address.
     pub(crate) fn member_client(&self, id: RaftId, member: &Member, purpose: ConnectionPurpose) -> Result<Client> {
         self.client(&self.address_book.address(id, member), purpose)

@@ -1,7 +1,10 @@
 //! Tests for `cluster health` and `cluster can-stop`.
 
+use std::time::{Duration, SystemTime};
+
 use rustix::process::Signal;
 
+use crate::certificates::CertificateAuthority;
 use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually, free_address, leasehold, run};
 
 #[test]
@@ -16,7 +19,9 @@ fn health_and_can_stop_exit_codes_reflect_node_failures() {
     cluster.stop_first_node();
     eventually("the cluster is degraded", || {
         let health = cluster.run(["cluster", "health"]);
-        health.code == 75 && health.stdout.starts_with("degraded: node 1 is down")
+        health.code == 75
+            && health.stdout.starts_with("degraded: node 1 is down")
+            && health.stderr.contains("node 1 at 127.0.0.1:")
     });
     let second = cluster.endpoints.split(',').nth(1).unwrap();
     eventually("node 2 is needed", || {
@@ -172,4 +177,26 @@ fn nodes_above_the_cluster_size_are_removed_once_they_stop() {
         status.code == 0 && status.json()["nodes"].as_array().unwrap().len() == 1
     });
     cluster.run(["check", "kept", &token, "--endpoints", endpoints[0]]).expect_success();
+}
+
+#[test]
+fn health_and_log_warn_of_certificate_that_expires_within_a_week() {
+    let ca = CertificateAuthority::new();
+    let flags = |name, days: u64| {
+        #[expect(clippy::disallowed_methods, reason = "certificates expire in real time")]
+        let end = SystemTime::now() + Duration::from_secs(days * 86_400 + 43_200);
+        let flags = ca.issue(name, |params| params.not_after = end.into());
+        [&flags[..], &["--plaintext".to_owned(), "allow".to_owned()]].concat()
+    };
+    let [valid, expiring] = [flags("valid", 7), flags("expiring", 6)];
+    let mut cluster = Cluster::start_subset(3, 3, &valid.iter().map(String::as_str).collect::<Vec<_>>());
+    let first = cluster.endpoints.split(',').next().unwrap().to_owned();
+    let health =
+        |cluster: &Cluster| cluster.run(["cluster", "health", "--wait", "30s", "--endpoints", &first]).expect_success();
+    assert_eq!(health(&cluster).stderr, "");
+    cluster.restart_node(2, &expiring.iter().map(String::as_str).collect::<Vec<_>>());
+    let (warned, warning) = (health(&cluster), "the certificate of node 2, or a CA in its chain, expires in 6 days");
+    assert!(warned.stdout.starts_with("healthy") && warned.stderr.contains(warning), "{warned:?}");
+    let logs = cluster.stop_all_and_read_logs(Signal::TERM);
+    assert!(logs[1].contains(warning) && !logs[0].contains("expires in"), "{logs:?}");
 }

@@ -4,6 +4,7 @@ use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Context;
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -122,6 +123,10 @@ impl Dial for PeerDial {
 
     fn present_secrets(&self) -> Vec<String> {
         self.policy.tls.secret_names()
+    }
+
+    fn certificate_expires_in(&self) -> Option<Duration> {
+        self.policy.tls.expires_in()
     }
 }
 

@@ -113,7 +113,11 @@ fn humanize_variant(variant: &impl std::fmt::Debug) -> String {
 }
 
 fn format_time_between(earlier: UnixTime, later: UnixTime) -> String {
-    match later.as_secs().saturating_sub(earlier.as_secs()) {
+    format_seconds(later.as_secs().saturating_sub(earlier.as_secs()))
+}
+
+pub(super) fn format_seconds(seconds: u64) -> String {
+    match seconds {
         seconds @ ..120 => format!("{seconds} s"),
         seconds @ ..7_200 => format!("{} minutes", seconds / 60),
         seconds @ ..172_800 => format!("{} hours", seconds / 3_600),

@@ -1,7 +1,13 @@
 //! Finds the time at which a certificate chain expires (RFC 5280).
 
+use std::time::Duration;
+
 use rustls::pki_types::CertificateDer;
 
+use super::error_messages::format_seconds;
+
+/// The same as in the alert `LeaseholdCertificateEnds`.
+const WARNING_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 const VERSION_TAG: u8 = 0xa0;
 const UTC_TIME_TAG: u8 = 0x17;
 
@@ -10,6 +16,17 @@ struct CertificateFields<'a> {
     subject: &'a [u8],
     /// In seconds since the Unix epoch.
     not_after: u64,
+}
+
+/// Returns a warning if the certificate chain of `node` has less than a week left.
+#[must_use]
+pub fn expiry_warning(node: u64, expires_in: Duration) -> Option<String> {
+    let state = match expires_in.as_secs() {
+        _ if expires_in >= WARNING_PERIOD => return None,
+        0 => "has expired".to_owned(),
+        seconds => format!("expires in {}", format_seconds(seconds)),
+    };
+    Some(format!("the certificate of node {node}, or a CA in its chain, {state}: renew it (no restart is needed)"))
 }
 
 /// Returns the earliest expiry on the path from the first certificate to its root, in seconds since the Unix epoch.

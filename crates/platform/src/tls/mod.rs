@@ -25,6 +25,7 @@ use rustls::crypto::{CryptoProvider, ring};
 
 pub use self::client::{ClientTls, has_all_authorities_of};
 pub(crate) use self::error_messages::describe_tls_error;
+pub use self::expiry::expiry_warning;
 pub use self::files::CertificateFiles;
 pub use self::foreign::{ForeignTls, Verification};
 pub(crate) use self::node::VerifiedChain;

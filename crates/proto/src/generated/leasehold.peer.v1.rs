@@ -125,6 +125,8 @@ pub struct IdentifyResponse {
     pub cluster_size: ::core::option::Option<u64>,
     #[prost(message, repeated, tag = "35")]
     pub waiting: ::prost::alloc::vec::Vec<WaitingNode>,
+    #[prost(uint64, optional, tag = "36")]
+    pub certificate_expires_secs: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
