@@ -95,6 +95,10 @@ impl LockService for NoopLockService {
         unimplemented_rpc()
     }
 
+    async fn get_leases(&self, _: Request<v1::GetLeasesRequest>) -> RpcResult<v1::GetLeasesResponse> {
+        unimplemented_rpc()
+    }
+
     async fn history(&self, _: Request<v1::HistoryRequest>) -> RpcResult<v1::HistoryResponse> {
         unimplemented_rpc()
     }

@@ -42,6 +42,29 @@ impl CallHandler {
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
     }
 
+    /// Returns the leases of a lock's holders.
+    pub(crate) async fn get_leases(
+        &self,
+        message: v1::GetLeasesRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::GetLeasesResponse> {
+        let namespace = validate::namespace(message.namespace)?;
+        validate::lock_name("name", &message.name)?;
+        let clock = self.prepare_read(false, time, &client, &namespace).await?;
+        let state = self.authorized_state(&client, &namespace)?;
+        self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
+        let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX).unwrap_or_default();
+        let holders = view.advanced_by(state_lag_ms(&state, clock)).holders;
+        let leases = holders.iter().map(|holder| v1::HolderLease {
+            token: holder.token.0,
+            ttl_ms: state.lease_ttl_ms(holder.lease).unwrap_or_default(),
+            left_ms: holder.left_ms,
+            renewed: state.renewal_count(holder.lease) > 0,
+        });
+        Ok(v1::GetLeasesResponse { leases: leases.collect() })
+    }
+
     /// Returns a page of the locks in one namespace, or in all namespaces that the client may read.
     pub(crate) async fn list(
         &self,

@@ -126,6 +126,12 @@ impl StateMachine {
         self.tables.leases().get(&lease).map(|lease| self.now().ms_until(lease.deadline))
     }
 
+    /// Returns the TTL with which a lease was last renewed or created, in ms.
+    #[must_use]
+    pub fn lease_ttl_ms(&self, lease: LeaseId) -> Option<u64> {
+        self.tables.leases().get(&lease).map(|lease| lease.ttl_ms)
+    }
+
     /// Returns how many times a lease has been renewed, for [`crate::ConditionalRenew`], or 0 if the lease does not
     /// exist. Below [`crate::LEVEL_RENEWAL_COUNTS`], only the first renewal is counted.
     #[must_use]
