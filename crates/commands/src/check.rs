@@ -3,12 +3,13 @@
 use leasehold_cli_support::args::{ClientArgs, OutputArgs};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, format_duration_ms, print_notice, sanitize};
+use leasehold_cli_support::output::{self, format_duration_ms, print_notice};
 use leasehold_client::Token;
 use leasehold_json::{LossJson, mode_name};
 use serde::Serialize;
 
 use super::lock_format::loss_text;
+use super::not_found::not_held_text;
 use super::print_result;
 
 #[derive(Debug, clap::Args)]
@@ -41,8 +42,10 @@ pub(super) async fn run(args: CheckArgs) -> Result<Exit, Failure> {
     let mode = response.current.then(|| mode_name(response.mode()));
     if !response.current {
         let loss_suffix = response.loss.as_ref().map_or(String::new(), |loss| format!("; {}", loss_text(loss)));
-        let name = sanitize(&args.name);
-        print_notice(&format!("leasehold: {name} is not held with token {}{loss_suffix}", args.token));
+        print_notice(&format!(
+            "leasehold: {}",
+            not_held_text(&client, &args.name, Some(args.token), &loss_suffix).await
+        ));
     }
     let (left_ms, lost) = (response.left_ms, response.loss.as_ref().map(Into::into));
     let json = CheckJson {

@@ -10,6 +10,7 @@ use leasehold_proto::v1::LossReason;
 
 use super::acquisition;
 use super::lock_format::loss_text;
+use super::not_found::lock_hint;
 use super::wait_reporter::WaitReporter;
 use crate::args::WaitArgs;
 
@@ -81,9 +82,10 @@ async fn explain_failure(client: &Client, name: &str, token: u64, error: Error) 
     let Failure { exit, message, .. } = error.into();
     // If this lookup fails, report only the original error.
     let lost = client.check_token(name, Token(token)).await.ok().and_then(|response| response.loss);
-    let name = sanitize(name);
+    let (namespace, hint) = (&client.options().namespace, lock_hint(client, name).await);
+    let (name, grant) = (sanitize(name), format!("with token {token} in namespace {namespace:?}"));
     match lost {
-        Some(loss) => Failure::new(exit, format!("{name} is no longer held with token {token}; {}", loss_text(&loss))),
-        None => Failure::new(exit, format!("{name} with token {token}: {message}")),
+        Some(loss) => Failure::new(exit, format!("{name} is no longer held {grant}; {}{hint}", loss_text(&loss))),
+        None => Failure::new(exit, format!("{name} {grant}: {message}{hint}")),
     }
 }

@@ -3,10 +3,11 @@
 use leasehold_cli_support::args::{ClientArgs, OutputArgs};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, print_notice, sanitize};
+use leasehold_cli_support::output::{self, print_notice};
 use leasehold_client::Token;
 use leasehold_json::{ForceReleaseJson, reason_name};
 
+use super::not_found::not_held_text;
 use super::{print_result, reason_suffix};
 
 #[derive(Debug, clap::Args)]
@@ -29,8 +30,8 @@ pub(super) async fn run(args: ForceReleaseArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let response = client.force_release(&args.name, Token(args.token), &args.reason).await?;
     if !response.released {
-        let (name, suffix) = (sanitize(&args.name), reason_suffix(response.reason));
-        print_notice(&format!("leasehold: {name} is not held with token {}{suffix}", args.token));
+        let text = not_held_text(&client, &args.name, Some(args.token), &reason_suffix(response.reason)).await;
+        print_notice(&format!("leasehold: {text}"));
     }
     let json = ForceReleaseJson::new(response.released, response.reason.unwrap_or_default());
     print_result(args.output.output, &json, || {

@@ -3,12 +3,13 @@
 use leasehold_cli_support::args::{ClientArgs, OutputArgs};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, format_duration_ms, format_value, print_notice, sanitize};
+use leasehold_cli_support::output::{self, Format, format_duration_ms, format_value, print_notice, sanitize};
 use leasehold_client::{Holder, LockInfo, Reservation, Waiter};
 use leasehold_json::LockJson;
 
 use super::lock_format::{loss_text, min_hold_cell, mode_text, slot_cell};
-use super::print_result;
+use super::not_found::not_held_text;
+use super::{last_renewal, print_result};
 
 #[derive(Debug, clap::Args)]
 pub struct GetArgs {
@@ -23,16 +24,22 @@ pub struct GetArgs {
 pub(super) async fn run(args: GetArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let lock = client.get(&args.name).await?;
+    let is_table = args.output.output == Format::Table;
+    if is_table && lock.holders.is_empty() {
+        let reserved = if lock.reservations.is_empty() { "" } else { ", but reserved until its minimum hold ends" };
+        print_notice(&format!("leasehold: {}", not_held_text(&client, &args.name, None, reserved).await));
+    }
     print_result(args.output.output, &LockJson::from(&lock), || print_table(&args.name, &lock))?;
+    if is_table {
+        for line in last_renewal::describe_holders(client.options(), &args.name, &lock.holders).await {
+            print_notice(&format!("leasehold: {line}"));
+        }
+    }
     Ok(Exit::Ok)
 }
 
 fn print_table(name: &str, lock: &LockInfo) {
     let name = sanitize(name);
-    if lock.holders.is_empty() {
-        let reserved = if lock.reservations.is_empty() { "" } else { ", but reserved until its minimum hold ends" };
-        print_notice(&format!("leasehold: {name} is not held{reserved}"));
-    }
     if lock.delay_left_ms > 0 {
         let left = format_duration_ms(lock.delay_left_ms);
         print_notice(&format!("leasehold: {name} cannot be acquired for another {left} (lock delay)"));

@@ -3,12 +3,14 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use leasehold_cli_support::args::{ClientArgs, OutputArgs};
+use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, format_duration_ms, print_notice};
+use leasehold_cli_support::output::{self, Format, format_duration_ms, print_notice};
 use leasehold_client::{HistoryEntry, HistoryResponse, LossReason, Mode};
 use leasehold_json::HistoryJson;
 
 use super::lock_format::{grant_end_text, mode_text};
+use super::not_found::lock_hint;
 use super::{diagnose, print_result};
 
 /// The upper bound for `--limit`: the maximum number of entries that a node returns.
@@ -32,13 +34,17 @@ pub struct HistoryArgs {
 pub(super) async fn run(args: HistoryArgs) -> Result<Exit, Failure> {
     let options = args.client.options();
     let history = diagnose(&options, leasehold_client::history(&options, &args.name, args.limit).await).await?;
-    print_result(args.output.output, &HistoryJson::from(&history), || {
-        if history.entries.is_empty() {
-            let (name, namespace) = (&args.name, &options.namespace);
-            print_notice(&format!("leasehold: no history for {name:?} in namespace {namespace:?} (see --namespace)"));
-        }
-        print_table(&history);
-    })?;
+    if history.entries.is_empty() && args.output.output == Format::Table {
+        let (name, namespace) = (&args.name, &options.namespace);
+        let hint = match connectivity::connect(&args.client).await {
+            Ok(client) => lock_hint(&client, name).await,
+            Err(_) => String::new(),
+        };
+        // The search finds only locks that are in use now.
+        let hint = if hint.is_empty() { " (see --namespace)" } else { &hint };
+        print_notice(&format!("leasehold: no history for {name:?} in namespace {namespace:?}{hint}"));
+    }
+    print_result(args.output.output, &HistoryJson::from(&history), || print_table(&history))?;
     Ok(Exit::Ok)
 }
 

@@ -7,10 +7,11 @@ use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_duration};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::output::{self, Format, StreamingTable, format_age_ms, format_duration_ms, print_notice};
-use leasehold_client::{LockInfo, Reservation};
+use leasehold_client::{Client, LockInfo, Reservation};
 use leasehold_json::LockJson;
 
 use super::lock_format::mode_text;
+use super::not_found::prefix_hint;
 
 #[derive(Debug, clap::Args)]
 pub struct LsArgs {
@@ -38,6 +39,12 @@ pub struct LsArgs {
     output: OutputArgs,
 }
 
+impl LsArgs {
+    fn is_held_long_enough(&self, lock: &LockInfo) -> bool {
+        self.held_longer_than.is_none_or(|age| held_ms(lock).is_some_and(|ms| Duration::from_millis(ms) > age))
+    }
+}
+
 pub(super) async fn run(mut args: LsArgs) -> Result<Exit, Failure> {
     args.all |= args.held_longer_than.is_some();
     let client = connectivity::connect(&args.client).await?;
@@ -54,16 +61,14 @@ pub(super) async fn run(mut args: LsArgs) -> Result<Exit, Failure> {
             true => client.list_awaited_page(&args.prefix, &page_token).await?,
             false => client.list_page(&args.prefix, &page_token).await?,
         };
-        if let Some(threshold) = args.held_longer_than {
-            page.locks.retain(|lock| held_ms(lock).is_some_and(|ms| Duration::from_millis(ms) > threshold));
-        }
+        page.locks.retain(|lock| args.is_held_long_enough(lock));
         has_matches |= !page.locks.is_empty();
         page.locks.truncate(left);
         left -= page.locks.len();
         page_token = page.next_page_token;
         let is_last = page_token.is_empty() || left == 0;
         if is_last && !has_matches {
-            explain_empty_list(&args);
+            explain_empty_list(&client, &args).await;
         }
         // The first page that is printed determines the widths of the header.
         if page.locks.is_empty() && !is_last {
@@ -75,15 +80,28 @@ pub(super) async fn run(mut args: LsArgs) -> Result<Exit, Failure> {
     }
 }
 
-fn explain_empty_list(args: &LsArgs) {
+async fn explain_empty_list(client: &Client, args: &LsArgs) {
     if let Some((prefix, _)) = args.prefix.split_once(['*', '?']) {
         print_notice(&format!(
             "leasehold: no match for {:?}: ls takes a prefix, not a glob; try `leasehold ls {prefix}`",
             args.prefix
         ));
-    } else if args.all_namespaces && !args.all && args.output.output == Format::Table {
-        print_notice("leasehold: no contended locks; `leasehold ls -A --all` also lists locks without waiters");
     }
+    if args.output.output == Format::Json {
+        return;
+    }
+    let is_contended_only = args.longest_wait || (args.all_namespaces && !args.all);
+    let locks = if is_contended_only { "contended locks" } else { "locks" };
+    let prefix = if args.prefix.is_empty() { String::new() } else { format!(" with the prefix {:?}", args.prefix) };
+    let age = args.held_longer_than.map(|age| format!(" held longer than {}", output::format_duration(age)));
+    let scope = if args.all_namespaces {
+        let hint = if args.all { "" } else { "; `leasehold ls -A --all` also lists locks without waiters" };
+        format!("any namespace that you can read{hint}")
+    } else {
+        let filter = |lock: &LockInfo| args.is_held_long_enough(lock) && (!is_contended_only || lock.waiter_count > 0);
+        format!("namespace {:?}{}", client.options().namespace, prefix_hint(client, &args.prefix, filter).await)
+    };
+    print_notice(&format!("leasehold: no {locks}{prefix}{} in {scope}", age.unwrap_or_default()));
 }
 
 /// Returns the age of the oldest holder.

@@ -5,11 +5,12 @@ use std::time::Duration;
 use leasehold_cli_support::args::{ClientArgs, OutputArgs};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format, format_value, sanitize};
+use leasehold_cli_support::output::{self, Format, format_value, print_notice, sanitize};
 use leasehold_client::Leader;
 use leasehold_json::ValueJson;
 use serde::Serialize;
 
+use super::not_found::not_held_text;
 use super::outage_monitor::OutageMonitor;
 
 /// How long the stream may be idle before the cluster's status is checked. An idle stream is not an error, because the
@@ -51,7 +52,11 @@ pub(super) async fn run(args: ObserveArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let election = client.election(&args.name);
     if args.once {
-        print_leader(&args, election.leader().await?.as_ref())?;
+        let leader = election.leader().await?;
+        if leader.is_none() && args.output.output == Format::Table {
+            print_notice(&format!("leasehold: {}", not_held_text(&client, &args.name, None, "").await));
+        }
+        print_leader(&args, leader.as_ref())?;
         return Ok(Exit::Ok);
     }
     let mut leaders = election.watch_leader();

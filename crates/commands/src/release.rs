@@ -8,6 +8,7 @@ use leasehold_client::{Client, ReleasedLock, Token};
 use leasehold_json::reason_name;
 use serde::Serialize;
 
+use super::not_found::not_held_text;
 use super::{invalid_token_failure, reason_suffix};
 
 #[derive(Debug, clap::Args)]
@@ -67,7 +68,10 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
                 "leasehold: {name} is still held with token {token}: nothing was released because another listed \
                  lock is no longer held"
             ),
-            false => format!("leasehold: {name} is not held with token {token}{}", reason_suffix(lock.reason)),
+            false => format!(
+                "leasehold: {}",
+                not_held_text(&client, &lock.name, Some(token.0), &reason_suffix(lock.reason)).await
+            ),
         });
     }
     explain_reservations(&client, &results).await;

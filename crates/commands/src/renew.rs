@@ -5,11 +5,12 @@ use std::time::Duration;
 use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, sanitize};
+use leasehold_cli_support::output;
 use leasehold_client::{Client, LeaseId, Renewed};
 use serde::Serialize;
 
 use super::lock_format::loss_text;
+use super::not_found::not_held_text;
 use super::{invalid_token_failure, print_result, reason_suffix, to_millis};
 
 #[derive(Debug, clap::Args)]
@@ -63,5 +64,5 @@ async fn lease_of(client: &Client, name: &str, token: &str) -> Result<LeaseId, F
     }
     let lost = lock.loss.as_ref().filter(|loss| loss.token == number).map(loss_text);
     let loss_suffix = lost.map_or(String::new(), |lost| format!("; {lost}"));
-    Err(Failure::new(Exit::Rejected, format!("{} is not held with token {number}{loss_suffix}", sanitize(name))))
+    Err(Failure::new(Exit::Rejected, not_held_text(client, name, Some(number), &loss_suffix).await))
 }

@@ -152,6 +152,10 @@ pub(super) async fn close(args: SessionArgs) -> Result<Exit, Failure> {
 pub(super) async fn ls(args: SessionLsArgs) -> Result<Exit, Failure> {
     let client = connectivity::connect(&args.client).await?;
     let sessions = client.list_sessions().await?;
+    if sessions.is_empty() && args.output.output == Format::Table {
+        let namespace = &client.options().namespace;
+        print_notice(&format!("leasehold: no sessions in namespace {namespace:?} (see --namespace)"));
+    }
     let json: Vec<_> = sessions.iter().map(SessionJson::from).collect();
     print_result(args.output.output, &json, || print_table(&sessions))?;
     Ok(Exit::Ok)

@@ -8,6 +8,7 @@ use leasehold_client::{Token, ValueSet};
 use leasehold_json::reason_name;
 use serde::Serialize;
 
+use super::not_found::not_held_text;
 use super::{print_result, reason_suffix};
 
 #[derive(Debug, clap::Args)]
@@ -56,7 +57,8 @@ pub(super) async fn run(args: SetValueArgs) -> Result<Exit, Failure> {
             SetValueJson { was_set: false, version: Some(current), reason: None }
         }
         ValueSet::NotHeld { reason } => {
-            print_notice(&format!("leasehold: {shown} is not held with token {token}{}", reason_suffix(reason)));
+            let text = not_held_text(&client, &name, Some(token), &reason_suffix(reason)).await;
+            print_notice(&format!("leasehold: {text}"));
             SetValueJson { was_set: false, version: None, reason: reason.and_then(reason_name) }
         }
     };

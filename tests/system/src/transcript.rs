@@ -10,7 +10,7 @@
 //!
 //! Values that vary between runs are normalized. Ids (tokens, leases, sessions, revisions) must match wherever the page
 //! repeats them, and ids in commands are replaced with those from the run. Durations, log indexes and node roles only
-//! need to be present.
+//! need to be present. The lines of `get` about renewals are ignored, because their wording depends on timing.
 
 use std::collections::HashMap;
 
@@ -154,7 +154,7 @@ fn replace_ids(text: &str, ids: &HashMap<String, String>) -> String {
 
 /// Splits `text` into lines and masks what varies between runs, such as column widths and durations.
 fn normalize(text: &str) -> Vec<String> {
-    text.lines().map(normalize_line).collect()
+    text.lines().filter(|line| !line.contains(" renewed its lease ")).map(normalize_line).collect()
 }
 
 fn normalize_line(line: &str) -> String {

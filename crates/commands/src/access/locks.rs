@@ -2,7 +2,7 @@
 
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, format_duration_ms};
+use leasehold_cli_support::output::{self, Format, format_duration_ms, print_notice};
 use leasehold_client::PrincipalLock;
 use leasehold_json::HolderJson;
 use serde::Serialize;
@@ -41,6 +41,9 @@ pub(crate) async fn run(args: AccessLocksArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
     let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
     let locks = diagnose(&options, leasehold_client::principal_locks(&options, &name).await).await?;
+    if locks.is_empty() && args.output.output == Format::Table {
+        print_notice(&format!("leasehold: {name:?} holds no locks in any namespace"));
+    }
     let json: Vec<_> = locks.iter().map(PrincipalLockJson::from).collect();
     let header = ["NAMESPACE", "LOCK", "MODE", "OWNER", "TOKEN", "LEFT", "WAITERS"];
     print_result(args.output.output, &json, || output::print_table(header, locks.iter().cloned().map(lock_row)))?;

@@ -330,3 +330,14 @@ fn debug_log_dumps_log_of_stopped_node() {
     let entries: Vec<Value> = log.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(entries.iter().any(|entry| entry["outcomes"].to_string().contains("Granted")), "{log:?}");
 }
+
+#[test]
+fn get_reports_whether_holder_has_renewed() {
+    let cluster = Cluster::start();
+    let grant = cluster.run(["acquire", "a", "--owner", "pod-7", "--ttl", "1h", "-o", "json"]).json();
+    let expect_notice = |text: &str| eventually(text, || cluster.run(["get", "a"]).stderr.contains(text));
+    expect_notice("pod-7 has never renewed its lease (TTL 1h)");
+    cluster.run(["renew", grant["lease"].as_str().unwrap(), "--ttl", "2h"]).expect_success();
+    expect_notice("pod-7 last renewed its lease about ");
+    expect_notice(" ago (TTL 2h)\n");
+}

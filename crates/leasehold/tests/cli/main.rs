@@ -32,6 +32,7 @@ mod lock_transparency;
 mod manual_answers;
 mod min_hold_and_slots;
 mod nested_locks;
+mod not_found;
 mod observe;
 mod pty;
 mod redis;
