@@ -72,6 +72,11 @@ impl Signals {
         Self::register(&FORWARDED_SIGNALS.concat())
     }
 
+    /// Listens for the signals after which a full-screen program must restore the terminal or redraw it.
+    pub fn for_screen() -> Result<Self, Failure> {
+        Self::register(&[&TERMINATION_SIGNALS[..], &[Signal::TSTP, Signal::CONT, Signal::WINCH]].concat())
+    }
+
     fn register(signals: &[Signal]) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::internal(format!("cannot install signal handlers: {error}"));
         // tokio creates a socket pair for its first signal listener, and panics if the process is out of file

@@ -9,7 +9,7 @@ const LEVEL_MIN: u32 = 7;
 const REDIS_OWNER: &str = "redis";
 
 #[derive(Debug, Serialize)]
-pub(super) struct ClosedNamespace {
+pub(crate) struct ClosedNamespace {
     namespace: String,
     /// `None` if it is closed to all Redis users.
     user: Option<String>,
@@ -43,7 +43,7 @@ impl ClosedNamespace {
     }
 
     /// Describes the namespaces whose clients may have no open side: after a restore, or an interrupted move to Redis.
-    pub(super) async fn find_problems(options: &ClientOptions, status: &StatusResponse) -> Vec<String> {
+    pub(crate) async fn find_problems(options: &ClientOptions, status: &StatusResponse) -> Vec<String> {
         match Self::list(options, status).await {
             Some(closed) => closed.iter().filter(|it| it.owner != REDIS_OWNER).map(Self::describe).collect(),
             None => vec!["no node has reported whether a namespace is closed to Redis clients".to_owned()],

@@ -3,9 +3,13 @@
 //! A node that waits for the CPU also syncs and responds late, and a heartbeat can wait for a disk. Each time therefore
 //! counts only as far as those do not explain it.
 
-use leasehold_cli_support::output::{self, format_age_ms, print_output};
-use leasehold_client::{LatencyResponse, NodeLatency, RoundTrip, TopEntry, TopResponse};
+use leasehold_cli_support::output::{self, format_age_ms};
+use leasehold_client::{LatencyResponse, NodeLatency, RoundTrip, StatusResponse, TopEntry, TopResponse};
 use serde::Serialize;
+
+use super::snapshot::missing_nodes_text;
+
+pub(super) const NODE_HEADER: [&str; 6] = ["NODE", "COMMIT", "DISK", "PEERS", "CPU WAIT", "QUEUEING"];
 
 /// Shorter times are normal. A sync on a network disk takes up to 5 ms, and a round trip between zones 2 ms.
 const CAUSE_MS_MIN: f64 = 10.0;
@@ -45,7 +49,7 @@ struct NodeRow {
 
 #[derive(Debug, Serialize)]
 pub(super) struct Diagnosis {
-    window_ms: u64,
+    pub(super) window_ms: u64,
     nodes: Vec<NodeRow>,
     /// The largest first, and at most one of each kind.
     causes: Vec<Cause>,
@@ -54,6 +58,11 @@ pub(super) struct Diagnosis {
     /// Clients retry these calls, which only makes them look slow.
     rate_limited: u64,
     missing_nodes: Vec<u64>,
+    /// The slowest round trip to a node without a report, as the two nodes and the time. The cause is unknown.
+    #[serde(skip)]
+    slow_missing_peer: Option<(u64, u64, f64)>,
+    #[serde(skip)]
+    has_conclusions: bool,
 }
 
 impl Diagnosis {
@@ -77,28 +86,49 @@ impl Diagnosis {
             NodeRow { node: node.node, commit_ms, disk_ms, peers_ms, cpu_wait_ms, queue_ms }
         };
         let window_ms = nodes.iter().map(|node| node.window_ms).max().unwrap_or(0);
-        Self { window_ms, nodes: nodes.iter().map(row).collect(), causes, waiters, rate_limited, missing_nodes }
+        let slow_missing_peer = nodes
+            .iter()
+            .flat_map(|from| from.peers.iter().map(move |to| (from, to.node, round_trip_ms(to))))
+            .filter(|(from, to, ms)| missing_nodes.contains(to) && ms - cpu_delay_ms(from) >= CAUSE_MS_MIN)
+            .map(|(from, to, ms)| (from.node, to, ms))
+            .max_by(|one, other| one.2.total_cmp(&other.2));
+        let nodes = nodes.iter().map(row).collect();
+        Self {
+            window_ms,
+            nodes,
+            causes,
+            waiters,
+            rate_limited,
+            missing_nodes,
+            slow_missing_peer,
+            has_conclusions: true,
+        }
     }
 
-    /// Returns the number of lines that [`Self::print`] prints.
-    pub(super) fn line_count(&self) -> usize {
-        4 + self.nodes.len() + self.conclusions().len()
+    /// For a cluster that is unavailable. That explains every delay, so any other cause would mislead.
+    pub(super) fn without_conclusions(self) -> Self {
+        Self { causes: Vec::new(), has_conclusions: false, ..self }
     }
 
-    pub(super) fn print(&self) {
-        print_output(&format!("\nMean times in the last {}\n", format_age_ms(self.window_ms)));
-        let row = |row: &NodeRow| {
+    pub(super) fn node_rows(&self) -> impl Iterator<Item = [String; NODE_HEADER.len()]> {
+        self.nodes.iter().map(|row| {
             let [commit, disk, peers, cpu, queue] =
                 [row.commit_ms, row.disk_ms, row.peers_ms, row.cpu_wait_ms, row.queue_ms]
                     .map(|ms| ms.map_or("-".to_owned(), format_ms));
             [row.node.to_string(), commit, disk, peers, cpu, queue]
-        };
-        output::print_table(["NODE", "COMMIT", "DISK", "PEERS", "CPU WAIT", "QUEUEING"], self.nodes.iter().map(row));
-        print_output(&self.conclusions().join("\n"));
+        })
+    }
+
+    /// Returns whether the conclusions start with something that slows locks down.
+    pub(super) fn has_cause(&self) -> bool {
+        !self.causes.is_empty() || self.rate_limited > 0 || self.slow_missing_peer.is_some()
     }
 
     /// The cluster is cleared only if it has committed quickly, and every node has reported.
-    fn conclusions(&self) -> Vec<String> {
+    pub(super) fn conclusions(&self, status: &StatusResponse) -> Vec<String> {
+        if !self.has_conclusions {
+            return Vec::new();
+        }
         let label = |index| if index == 0 { "Slowest" } else { "Also" };
         let causes = self.causes.iter().enumerate();
         let mut lines: Vec<_> = causes.map(|(index, cause)| format!("{}: {}", label(index), cause.message)).collect();
@@ -106,8 +136,16 @@ impl Diagnosis {
             let (label, count) = (label(lines.len()), self.rate_limited);
             lines.push(format!("{label}: rate limit: {count} calls had to retry: see `leasehold rate-limit ls`"));
         }
-        let unknown = |node| format!("Unknown: node {node} has not responded in time, or is an older version");
-        lines.extend(self.missing_nodes.iter().map(unknown));
+        if let Some((from, to, ms)) = self.slow_missing_peer {
+            let (label, ms) = (label(lines.len()), format_ms(ms));
+            lines.push(format!(
+                "{label}: peers: a round trip from node {from} to node {to} takes {ms}: check the network, and the CPU of \
+                 node {to}"
+            ));
+        }
+        if !self.missing_nodes.is_empty() {
+            lines.push(format!("Unknown: no times from {}", missing_nodes_text(&self.missing_nodes, status)));
+        }
         if lines.is_empty() {
             lines.push(match self.nodes.iter().filter_map(|row| row.commit_ms).reduce(f64::max) {
                 None => "Unknown: nothing was committed in this time: run this command while locks are slow".to_owned(),
@@ -223,10 +261,23 @@ mod tests {
             });
             change(&mut nodes);
             let response = |missing_nodes| LatencyResponse { nodes: nodes.to_vec(), missing_nodes };
-            let lines = |missing_nodes| Diagnosis::new(response(missing_nodes), &TopResponse::default()).conclusions();
+            let lines = |missing_nodes| {
+                Diagnosis::new(response(missing_nodes), &TopResponse::default()).conclusions(&StatusResponse::default())
+            };
             assert!(matches!(&lines(vec![])[..], [line] if line.starts_with(expected)), "{:?}", lines(vec![]));
             assert!(lines(vec![3]).iter().all(|line| !line.starts_with("A commit")), "a silent node may be the cause");
         }
+    }
+
+    #[test]
+    fn slow_link_is_named_although_it_keeps_the_peer_from_reporting() {
+        let first_line = |micros| {
+            let nodes = vec![NodeLatency { node: 1, peers: vec![RoundTrip { node: 2, micros }], ..Default::default() }];
+            let diagnosis = Diagnosis::new(LatencyResponse { nodes, missing_nodes: vec![2] }, &TopResponse::default());
+            diagnosis.conclusions(&StatusResponse::default()).remove(0)
+        };
+        assert!(first_line(400_000).starts_with("Slowest: peers: a round trip from node 1 to node 2 takes 400ms"));
+        assert!(first_line(400).starts_with("Unknown: no times from node 2"));
     }
 
     #[test]
@@ -236,7 +287,8 @@ mod tests {
             let entry = TopEntry { name: "hot".to_owned(), calls: 100, contended, rate_limited, ..TopEntry::default() };
             let top =
                 TopResponse { contended_locks: vec![entry.clone()], namespaces: vec![entry], ..TopResponse::default() };
-            Diagnosis::new(LatencyResponse { nodes: nodes.clone(), missing_nodes: Vec::new() }, &top).conclusions()
+            Diagnosis::new(LatencyResponse { nodes: nodes.clone(), missing_nodes: Vec::new() }, &top)
+                .conclusions(&StatusResponse::default())
         };
         assert!(lines(0, 4)[0].starts_with("Slowest: rate limit: 4 calls"));
         assert_eq!(lines(90, 0), ["Slowest: queueing: 90 of 100 calls for hot found it held"]);

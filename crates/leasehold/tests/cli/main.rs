@@ -46,6 +46,7 @@ mod support;
 #[cfg(target_os = "linux")]
 mod systemd;
 mod top;
+mod top_terminal;
 mod tracked;
 mod unreachable;
 mod usage;

@@ -12,6 +12,7 @@ use rustix::fs::{Mode, OFlags, open};
 use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::setsid;
 use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+use rustix::termios::{LocalModes, Winsize, tcgetattr, tcsetwinsize};
 
 use crate::support::{eventually_with_message, signals};
 
@@ -23,6 +24,8 @@ const PROMPT: &str = "ready> ";
 pub(crate) struct Terminal {
     input: File,
     screen: Arc<Mutex<String>>,
+    /// Interprets the output like a terminal of 80 × 24.
+    emulator: Arc<Mutex<vt100::Parser>>,
     /// The offset in `screen` up to which `expect` has consumed the output.
     read_offset: usize,
     shell: Child,
@@ -71,14 +74,17 @@ impl Terminal {
         let input = File::from(master);
         let screen = Arc::new(Mutex::new(String::new()));
         let (mut source, written) = (input.try_clone().unwrap(), screen.clone());
+        let emulator = Arc::new(Mutex::new(vt100::Parser::default()));
+        let parser = emulator.clone();
         std::thread::spawn(move || {
             let mut buffer = [0; 4096];
             // The read fails once no process has the terminal open.
             while let Ok(count @ 1..) = source.read(&mut buffer) {
+                parser.lock().unwrap().process(&buffer[..count]);
                 written.lock().unwrap().push_str(&String::from_utf8_lossy(&buffer[..count]));
             }
         });
-        let mut terminal = Self { input, screen, read_offset: 0, shell };
+        let mut terminal = Self { input, screen, emulator, read_offset: 0, shell };
         terminal.expect(PROMPT);
         terminal
     }
@@ -101,6 +107,31 @@ impl Terminal {
             },
         );
         self.read_offset += found.unwrap() + text.len();
+    }
+
+    /// Changes the size, which sends WINCH to the foreground job.
+    pub(crate) fn resize(&self, columns: u16, rows: u16) {
+        self.emulator.lock().unwrap().screen_mut().set_size(rows, columns);
+        tcsetwinsize(&self.input, Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
+    }
+
+    /// Waits until what a user would see meets `condition`, and returns it.
+    pub(crate) fn expect_screen(&self, description: &str, condition: impl Fn(&vt100::Screen) -> bool) -> vt100::Screen {
+        let current = || self.emulator.lock().unwrap().screen().clone();
+        let mut found = None;
+        eventually_with_message(
+            || format!("{description} on the terminal, which shows\n{}", current().contents()),
+            || {
+                found = Some(current()).filter(&condition);
+                found.is_some()
+            },
+        );
+        found.unwrap()
+    }
+
+    /// Returns whether the terminal echoes input and lets the user edit lines.
+    pub(crate) fn is_in_line_mode(&self) -> bool {
+        tcgetattr(&self.input).unwrap().local_modes.contains(LocalModes::ICANON | LocalModes::ECHO)
     }
 
     /// Returns all output so far.

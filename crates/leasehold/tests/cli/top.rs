@@ -4,15 +4,11 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::access::SecuredCluster;
-use crate::lock_terminal::open_terminal;
 use crate::support::{Cluster, assert_fails, eventually};
 
 #[test]
-fn top_prints_once_when_piped_and_refreshes_in_terminal() {
+fn top_prints_once_when_piped() {
     let cluster = Cluster::start();
-    let mut terminal = open_terminal(&cluster);
-    terminal.type_keys("leasehold top\n");
-    terminal.expect("PRINCIPAL");
     for code in [0, 75, 75] {
         assert_eq!(cluster.run(["acquire", "invoices", "--try", "--namespace", "billing"]).code, code);
     }
@@ -21,8 +17,6 @@ fn top_prints_once_when_piped_and_refreshes_in_terminal() {
     let piped = cluster.run(["top"]).stdout;
     assert!(piped.contains("invoices") && !piped.contains('\x1b'), "{piped}");
     assert!(!cluster.run(["top", "--namespace", "default"]).expect_success().stdout.contains("invoices"));
-    terminal.expect("invoices");
-    terminal.type_keys("\x03");
 }
 
 #[test]
