@@ -187,6 +187,8 @@ export interface Cluster {
   term: number;
   level: number;
   cluster_id: string;
+  /** The version of the responding node. */
+  version: string;
   unavailable_reason: string | null;
   failures_tolerated: number | null;
   advice?: string | null;

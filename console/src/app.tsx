@@ -1,5 +1,6 @@
 import { adminCredential, call, isOriginRejected, signInReason, readCredential, type Cluster, type Locks, type Tracked } from "./api.js";
-import { ClusterView, Health } from "./cluster.js";
+import { ClusterContext } from "./card.js";
+import { ClusterView, Health, OutageBanner } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
@@ -173,12 +174,15 @@ function App() {
           ))}
         </nav>
       </header>
+      <OutageBanner cluster={cluster} />
       {reason ? (
         <main>
           <SignInForm reason={reason} />
         </main>
       ) : (
-        <MainView cluster={cluster} />
+        <ClusterContext.Provider value={cluster.data}>
+          <MainView cluster={cluster} />
+        </ClusterContext.Provider>
       )}
       <KeyboardShortcuts />
     </div>

@@ -1,8 +1,9 @@
 // Building blocks of the summary pages.
 
-import type { LockKey } from "./api.js";
+import type { Cluster, LockKey } from "./api.js";
+import { useContext } from "./hooks.js";
 import { LockName } from "./list.js";
-import { h, type ComponentChildren } from "./preact.js";
+import { createContext, h, type ComponentChildren } from "./preact.js";
 import type { Poll } from "./poll.js";
 import { href, type View } from "./route.js";
 import { Placeholder, StaleNotice } from "./text.js";
@@ -58,11 +59,19 @@ export function LockLink({ lock }: { lock: LockKey }) {
   );
 }
 
+/** The latest status of the cluster. */
+export const ClusterContext = createContext<Cluster | undefined>(undefined);
+
+function missingReason(id: number, cluster: Cluster | undefined): string {
+  const node = cluster?.nodes.find((node) => node.id === id);
+  if (node && !node.up) return "unreachable";
+  // Only a very old node reports no version.
+  const isOlder = node && cluster && (node.version ?? "").localeCompare(cluster.version, "en", { numeric: true }) < 0;
+  return isOlder ? "older version" : "no response in time";
+}
+
 export function MissingNodes({ nodes = [] }: { nodes: number[] | undefined }) {
+  const cluster = useContext(ClusterContext);
   if (!nodes.length) return null;
-  return (
-    <p class="note warn">
-      Calls to {nodes.length > 1 ? "nodes" : "node"} {nodes.join(", ")} are not included (unreachable, or an older version).
-    </p>
-  );
+  return <p class="note warn">Calls to {nodes.map((id) => `node ${id} (${missingReason(id, cluster)})`).join(", ")} are not included.</p>;
 }

@@ -12,12 +12,17 @@ interface HealthSummary {
   text: string;
 }
 
+const outageReason = ({ unavailable_reason: reason, leader }: Cluster) => reason ?? (leader === null ? "no leader" : undefined);
+
+/** A joining node is not expected to serve yet. */
+const isSick = (node: Node) => node.up && node.catching_up === null && (!!node.problem || node.differs_at !== null);
+
 function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
-  const { nodes, leader, unavailable_reason: problem, failures_tolerated: tolerated } = data;
-  // Show only the first sentence. The cluster view shows the advice that follows it.
-  if (problem || leader === null) return { tone: "bad", text: problem?.split(". ")[0] ?? "No leader" };
+  const { nodes, failures_tolerated: tolerated } = data;
+  // The banner shows the reason.
+  if (outageReason(data)) return { tone: "bad", text: "Unavailable" };
   const diverged = nodes.find((node) => node.differs_at !== null);
   if (diverged) return { tone: "bad", text: `Node ${diverged.id} has diverged` };
   const tolerance = tolerated ? `tolerates ${pluralize(tolerated, "node failure")}` : "cannot tolerate another node failure";
@@ -46,16 +51,41 @@ function OtherNodeLinks({ nodes }: { nodes: Node[] }) {
   );
 }
 
-/** The cluster status in the page header. The leader's badge is filled, and unreachable nodes are struck through. */
+/** The leader's badge is filled, that of a sick node is marked, and that of an unreachable one is struck through. */
+function NodeBadge({ node }: { node: Node }) {
+  const state = isSick(node) ? `${node.role} sick` : node.role;
+  return (
+    <i class={node.up ? state : "down"} title={`node ${node.id}: ${node.up ? state.replace(" ", ", ") : "unreachable"}`}>
+      {node.id}
+    </i>
+  );
+}
+
+/** Shown above every view while this node cannot serve locks. */
+export function OutageBanner({ cluster: { data, error } }: { cluster: Poll<Cluster> }) {
+  const reason = data && !error && outageReason(data);
+  if (!reason) return null;
+  const [summary, ...advice] = reason.split(". ");
+  return (
+    <section class="outage" role="alert">
+      <h2>{summary}</h2>
+      <p>
+        Locks cannot be acquired through this node.{" "}
+        {advice.map((sentence) => `${sentence}. `.split("`").map((part, index) => (index % 2 ? <code>{part}</code> : part)))}
+        <OtherNodeLinks nodes={data.nodes.filter((node) => !node.up)} />
+      </p>
+    </section>
+  );
+}
+
+/** The cluster status in the page header. */
 export function Health({ cluster }: { cluster: Poll<Cluster> }) {
   const { tone, text } = summarizeHealth(cluster);
   return (
     <div class={`health ${tone}`}>
       <a href={href({ view: "cluster", lock: "" })}>
-        {cluster.data?.nodes.map(({ id, role, up }) => (
-          <i key={id} class={up ? role : "down"} title={`node ${id}: ${up ? role : "unreachable"}`}>
-            {id}
-          </i>
+        {cluster.data?.nodes.map((node) => (
+          <NodeBadge key={node.id} node={node} />
         ))}
         <span role="status">{text}</span>
       </a>
@@ -65,25 +95,25 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
         </a>
       )}
       {cluster.error === UNREACHABLE_MESSAGE && <OtherNodeLinks nodes={cluster.data?.nodes.filter((node) => node.up) ?? []} />}
-      {cluster.data?.unavailable_reason && <OtherNodeLinks nodes={cluster.data.nodes.filter((node) => !node.up)} />}
     </div>
   );
 }
 
-function warnings({ nodes, level, advice, failures_tolerated: tolerated }: Cluster): string[] {
+function warnings({ nodes, level, advice }: Cluster): string[] {
   const up = nodes.filter((node) => node.up);
   const versions = new Set(up.map((node) => node.version));
   const highest = Math.min(...up.map((node) => node.level_max ?? level));
-  // Without a majority, the advice to remove a node cannot be followed.
-  const messages = (tolerated === null ? up : nodes).flatMap((node) => node.problem ?? []);
-  if (advice) messages.push(advice);
+  const messages = advice ? [advice] : [];
   if (versions.size > 1) messages.push("The nodes are running different versions. Finish the upgrade.");
   else if (up.length === nodes.length && highest > level)
     messages.push(`All nodes support format level ${highest}: run leasehold cluster raise-level.`);
   return messages;
 }
 
-function NodeCard({ node, highestApplied }: { node: Node; highestApplied: number }) {
+function NodeCard({ node, highestApplied, hasMajority }: { node: Node; highestApplied: number; hasMajority: boolean }) {
+  const isWell = node.up && hasMajority && !isSick(node);
+  // Without a majority, the advice to remove a node cannot be followed.
+  const problem = (node.up || hasMajority) && node.problem;
   const role = node.catching_up === null ? node.role : `joining (${node.catching_up}%)`;
   const roundTrips = (node.round_trips ?? []).map((to) => [`RTT to node ${to.node}`, `${formatNumber(to.micros / 1_000)} ms`] as const);
   const details = {
@@ -97,16 +127,19 @@ function NodeCard({ node, highestApplied }: { node: Node; highestApplied: number
     TLS: node.encryption,
   };
   return (
-    <li class="card">
+    <li class={!node.up ? "card down" : isSick(node) ? "card sick" : "card"}>
       <header>
         <h3>Node {node.id}</h3>
-        <span class={`badge ${!node.up ? "bad" : role === "leader" ? "good" : "dim"}`}>{node.up ? role : "unreachable"}</span>
+        <span class={`badge ${!node.up ? "bad" : role === "leader" && isWell ? "good" : "dim"}`}>{node.up ? role : "unreachable"}</span>
         {node.differs_at !== null ? (
           <span class="badge bad">diverged at {node.differs_at}</span>
+        ) : isSick(node) ? (
+          <span class="badge warn">sick</span>
         ) : (
-          node.up && node.agreed_at !== null && <small>state is consistent</small>
+          isWell && node.agreed_at !== null && <small>state is consistent</small>
         )}
       </header>
+      {problem && <p class={node.up ? "warn" : "bad"}>{problem}</p>}
       <Details of={details} />
     </li>
   );
@@ -141,7 +174,6 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
         <small>{data?.cluster_id}</small>
         <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
-      {data?.unavailable_reason && <p class="bad">{data.unavailable_reason}</p>}
       {data &&
         warnings(data).map((warning) => (
           <p key={warning} class="warn">
@@ -151,7 +183,7 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
       {data ? <ClusterFacts cluster={data} /> : <Placeholder error={error} />}
       <ol class="nodes">
         {data?.nodes.map((node) => (
-          <NodeCard key={node.id} node={node} highestApplied={highestApplied} />
+          <NodeCard key={node.id} node={node} highestApplied={highestApplied} hasMajority={data.failures_tolerated !== null} />
         ))}
       </ol>
       <TrendCharts />

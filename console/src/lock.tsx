@@ -9,6 +9,7 @@ import { Fragment, h, type ComponentChildren } from "./preact.js";
 import { refreshAll, usePoll, type Poll } from "./poll.js";
 import { BlockingChain } from "./root.js";
 import { href, route } from "./route.js";
+import { InNamespace, OtherNamespaces } from "./scope.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { describeEndReason, shellOperands, shellQuote } from "./words.js";
 
@@ -171,7 +172,13 @@ function LockDetails({ lock, fetchedAt, contended }: { lock: Lock; fetchedAt: nu
               Cannot be acquired for another <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> (lock delay).
             </p>
           )}
-          {!lock.holders.length && !lock.delay_left_ms && <p>Not held.</p>}
+          {!lock.holders.length && !lock.delay_left_ms && (
+            <p>
+              Not held
+              <InNamespace name={lock.namespace} />.
+              <OtherNamespaces namespace={lock.namespace} prefix={lock.name} isExact />
+            </p>
+          )}
           {lock.reservations && (
             <ExpandableList of={lock.reservations} count={lock.reservations.length}>
               {(reservation) => (

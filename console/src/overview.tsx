@@ -7,6 +7,7 @@ import { longestWait } from "./list.js";
 import { h } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
 import { isAllNamespaces, namespacesOf, route } from "./route.js";
+import { InNamespace } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { Command, Duration, Text } from "./text.js";
 import { TopTable, useTop } from "./top.js";
@@ -61,7 +62,10 @@ function ContendedCard({ contended, top }: { contended: Poll<Locks>; top: Top | 
           <tbody>{rows.slice(0, ROWS).map(({ item }) => row(item))}</tbody>
         </table>
       ) : (
-        <p class="empty">No locks are contended.</p>
+        <p class="empty">
+          No locks are contended
+          <InNamespace />.
+        </p>
       )}
     </Card>
   );
@@ -114,7 +118,10 @@ function LongestHeldCard({ contended, tracked }: { contended: Poll<Locks>; track
           </tbody>
         </table>
       ) : (
-        <p class="empty">No locks are held.</p>
+        <p class="empty">
+          No locks are held
+          <InNamespace />.
+        </p>
       )}
       {isPartial && (
         <p class="note dim">Based on tracked locks, the longest waits and the first {listed.data?.locks.length} locks by name.</p>

@@ -6,6 +6,7 @@ import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { href, replaceRoute, route } from "./route.js";
+import { InNamespace } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -142,7 +143,12 @@ export function SessionsView() {
         </tbody>
       </table>
       {!data && <Placeholder error={error} />}
-      {data && !rows.length && <p class="empty">No open sessions. HTTP and Redis clients hold locks without a session.</p>}
+      {data && !rows.length && (
+        <p class="empty">
+          No open sessions
+          <InNamespace />. HTTP and Redis clients hold locks without a session.
+        </p>
+      )}
       <Pagination pages={pages} next={data?.next_page_token} onChange={setPages} />
       <Command subcommand="session ls" />
       {selected && (

@@ -6,6 +6,7 @@ import { LockName } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { FAN_OUT_POLL_MS, usePoll, type Poll } from "./poll.js";
 import { isAllNamespaces, namespaceFilter, route } from "./route.js";
+import { InNamespace } from "./scope.js";
 import { Command, Duration, Text } from "./text.js";
 import { escapeInvisible, formatDuration, formatNumber, pluralize } from "./words.js";
 
@@ -102,7 +103,10 @@ export function TrackedCard({ tracked, limit }: { tracked: Poll<Tracked>; limit?
         <p class="empty">No lock that matches a tracked prefix has been acquired yet.</p>
       ) : (
         <>
-          <p class="note dim">No locks are tracked. Track a lock or a prefix to keep its history and to see when a job misses a run:</p>
+          <p class="note dim">
+            No locks are tracked
+            <InNamespace />. Track a lock or a prefix to keep its history and to see when a job misses a run:
+          </p>
           <Command subcommand="track" rest="'cron/*' --expect-every 25h" />
         </>
       )}

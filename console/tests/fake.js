@@ -37,7 +37,7 @@ let revision = 100;
 const holds = new Map();
 const locks = new Map();
 const subscribers = new Set();
-const state = { problem: null, required: false, nodes: 3, unreachable: [], rejections: [] };
+const state = { problem: null, required: false, nodes: 3, unreachable: [], sick: [], rejections: [] };
 
 const lockOf = (namespace, name) => {
   const key = `${namespace}\0${name}`;
@@ -298,11 +298,12 @@ const HANDLERS = {
         version: up ? "0.9.1" : null,
         member_id: id,
         catching_up: null,
+        problem: state.sick.includes(id) ? `the disk of node ${id} does not complete writes (check its volume)` : null,
         encryption: up ? "required" : null,
         secrets: null,
       };
     };
-    const left = Math.max(0, Math.floor((state.nodes - 1) / 2) - state.unreachable.length);
+    const left = Math.max(0, Math.floor((state.nodes - 1) / 2) - state.unreachable.length - state.sick.length);
     return {
       leader,
       term: 7,
@@ -351,7 +352,7 @@ function authorize(call, bearer, { namespace = "", all_namespaces }) {
     throw new ApiError(401, "TOKEN_NEEDED", "this cluster takes calls with a token only: ask its operator for one");
   if (bearer && !isClusterWide && !namespace.startsWith(prefix))
     throw new ApiError(403, "ACCESS_DENIED", `billing does not have the role read in namespace ${namespace}: ask for another token`);
-  if (state.problem && call !== "cluster") throw new ApiError(503, "NO_LEADER", state.problem);
+  if (state.problem && !["cluster", "top", "trends"].includes(call)) throw new ApiError(503, "NO_LEADER", state.problem);
   return prefix ?? "";
 }
 
@@ -448,15 +449,13 @@ const SCENARIOS = {
   },
   leaderless() {
     night();
-    setTimeout(
-      () =>
-        Object.assign(state, {
-          problem:
-            "no majority: 1 of 3 nodes is reachable (unreachable: 1, 3). Run `leasehold cluster status` against every other node before you change anything",
-          unreachable: [1, 3],
-        }),
-      8_000,
-    );
+    state.problem =
+      "no majority: 1 of 3 nodes is reachable (unreachable: 1, 3). Run `leasehold cluster status` against every other node before you change anything";
+    state.unreachable = [1, 3];
+  },
+  sick() {
+    night();
+    state.sick = [2];
   },
   degraded() {
     night();

@@ -22,6 +22,8 @@ const program = findChromium();
 const RENDERED = "new Promise((resolve) => requestAnimationFrame(() => requestAnimationFrame(resolve)))";
 const ACCESS_DENIED_MESSAGE = "our token has no access to this namespace: choose another one above";
 const card = (title) => `.card[aria-label="${title}"]`;
+const startFake = (scenario) => spawn(process.execPath, [fileURLToPath(new URL("fake.js", import.meta.url)), "0", scenario]);
+const addressOf = async (node) => `${(await once(node.stdout, "data"))[0]}`.trim();
 
 describe("the page", { skip: program ? false : "Chromium is not installed" }, () => {
   const profile = mkdtempSync(join(tmpdir(), "leasehold-console-"));
@@ -30,8 +32,8 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
   before(async () => {
     Object.assign(process.env, { LEASEHOLD_CHROMIUM: program, LEASEHOLD_PROFILE: profile });
     const { Browser } = await import("../../tests/programs/browser/browser.js");
-    node = spawn(process.execPath, [fileURLToPath(new URL("fake.js", import.meta.url)), "0", "locked"]);
-    address = `${(await once(node.stdout, "data"))[0]}`.trim();
+    node = startFake("locked");
+    address = await addressOf(node);
     browser = new Browser();
   });
 
@@ -65,6 +67,38 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
   async function assertNoLockShown(page) {
     assert.equal(await page.evaluate(`document.querySelectorAll("[data-row], [data-take], .chain li, .events").length`), 0);
   }
+
+  /** Opens a new tab on another fake node, which runs until the test ends. */
+  async function openScenario(context, scenario, hash) {
+    const node = startFake(scenario);
+    context.after(() => node.kill());
+    return browser.open((await addressOf(node)) + hash);
+  }
+
+  test("a lock that is not held links to the namespace in which it is", async () => {
+    const page = await open("night", "#view=locks&namespace=shop&find=invoices&lock=invoices");
+    await page.until(".list .empty", "in namespace shop.", "There are some in:", "billing-eu");
+    await page.until(".panel", "Not held in namespace shop.", "A lock with this name is in:", "billing-eu");
+    await page.evaluate(`[...document.querySelectorAll(".panel .others a")].find((link) => link.innerText === "billing-eu").click()`);
+    await page.until(".holder", "clerk@bill-1:12");
+  });
+
+  test("a sick node is marked, and shows its problem", async (context) => {
+    const page = await openScenario(context, "sick", "#view=cluster");
+    const text = await page.until(".nodes .sick", "Node 2", "sick", "does not complete writes", "check its volume");
+    await page.until(".health", "Degraded: the disk of node 2 does not complete writes;");
+    assert.doesNotMatch(text, /consistent/);
+    assert.equal(await page.text(".nodes .sick .good"), "");
+    assert.equal(await page.text(".health i.sick"), "2");
+    assert.equal(await page.text(".outage"), "");
+  });
+
+  test("a lost majority is a banner, and dead nodes are unreachable", async (context) => {
+    const page = await openScenario(context, "leaderless", "");
+    await page.until(".outage", "o majority: 1 of 3 nodes is reachable", "every other node", "Try node 1");
+    await page.until(card("Load"), "node 1 (unreachable), node 3 (unreachable)");
+    assert.doesNotMatch(await page.text("main"), /older version/);
+  });
 
   test("switching to a forbidden namespace clears the previous data", async () => {
     const page = await open("billing");
@@ -205,23 +239,6 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await signIn(page, "billing");
     await page.until(".list .empty", ACCESS_DENIED_MESSAGE);
     await assertNoLockShown(page);
-  });
-
-  test("the header names a sick node, and the cluster view shows the remedy", async () => {
-    const page = await open("night", "#view=cluster");
-    await page.until(".health", "Healthy");
-    await page.evaluate(`{
-      const send = fetch;
-      globalThis.fetch = async (url, options) => {
-        const response = await send(url, options);
-        if (!String(url).includes("cluster")) return response;
-        const cluster = await response.json();
-        cluster.nodes[1].problem = "node 2 keeps pausing (check its CPU limit)";
-        return Response.json(cluster);
-      };
-    }`);
-    await page.until(".health", "Degraded: node 2 keeps pausing;");
-    await page.until(".list p.warn", "check its CPU limit");
   });
 
   test("the header links to rejected Redis commands, which are cleared when the token changes", async () => {

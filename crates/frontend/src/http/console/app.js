@@ -1,6 +1,7 @@
 // @generated from console/src by console/build.js. Do not edit.
 import { adminCredential, call, isOriginRejected, signInReason, readCredential } from "./api.js";
-import { ClusterView, Health } from "./cluster.js";
+import { ClusterContext } from "./card.js";
+import { ClusterView, Health, OutageBanner } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
@@ -110,8 +111,10 @@ function App() {
    h(SearchBox, null),
    !reason && h(SignOutButton, null),
    h("nav", { "aria-label": "Views" }, VIEWS.map(([name, title]) => (h("a", { key: name, href: href({ view: name, lock: "" }), "aria-current": name === view ? "page" : undefined }, title))))),
+  h(OutageBanner, { cluster: cluster }),
   reason ? (h("main", null,
-   h(SignInForm, { reason: reason }))) : (h(MainView, { cluster: cluster })),
+   h(SignInForm, { reason: reason }))) : (h(ClusterContext.Provider, { value: cluster.data },
+   h(MainView, { cluster: cluster }))),
   h(KeyboardShortcuts, null)));
 }
 render(h(App, null), document.getElementById("page"));

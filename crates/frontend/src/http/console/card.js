@@ -1,6 +1,7 @@
 // @generated from console/src by console/build.js. Do not edit.
+import { useContext } from "./hooks.js";
 import { LockName } from "./list.js";
-import { h } from "./preact.js";
+import { createContext, h } from "./preact.js";
 import { href } from "./route.js";
 import { Placeholder, StaleNotice } from "./text.js";
 export function Card({ title, poll, summary, more, children }) {
@@ -20,13 +21,20 @@ export function LockLink({ lock }) {
  return (h("a", { class: "name", "data-row": true, href: href({ namespace: lock.namespace, lock: lock.name }) },
   h(LockName, { lock: lock })));
 }
+export const ClusterContext = createContext(undefined);
+function missingReason(id, cluster) {
+ const node = cluster?.nodes.find((node) => node.id === id);
+ if (node && !node.up)
+  return "unreachable";
+ const isOlder = node && cluster && (node.version ?? "").localeCompare(cluster.version, "en", { numeric: true }) < 0;
+ return isOlder ? "older version" : "no response in time";
+}
 export function MissingNodes({ nodes = [] }) {
+ const cluster = useContext(ClusterContext);
  if (!nodes.length)
   return null;
- return (h("p", { class: "note warn" },
+ return h("p", { class: "note warn" },
   "Calls to ",
-  nodes.length > 1 ? "nodes" : "node",
-  " ",
-  nodes.join(", "),
-  " are not included (unreachable, or an older version)."));
+  nodes.map((id) => `node ${id} (${missingReason(id, cluster)})`).join(", "),
+  " are not included.");
 }

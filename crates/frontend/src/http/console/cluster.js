@@ -6,14 +6,16 @@ import { href } from "./route.js";
 import { StaleNotice, Command, Details, Placeholder } from "./text.js";
 import { TrendCharts } from "./trends.js";
 import { formatNumber, pluralize } from "./words.js";
+const outageReason = ({ unavailable_reason: reason, leader }) => reason ?? (leader === null ? "no leader" : undefined);
+const isSick = (node) => node.up && node.catching_up === null && (!!node.problem || node.differs_at !== null);
 function summarizeHealth({ data, error }) {
  if (error)
   return { tone: "bad", text: error };
  if (!data)
   return { tone: "dim", text: "Loading…" };
- const { nodes, leader, unavailable_reason: problem, failures_tolerated: tolerated } = data;
- if (problem || leader === null)
-  return { tone: "bad", text: problem?.split(". ")[0] ?? "No leader" };
+ const { nodes, failures_tolerated: tolerated } = data;
+ if (outageReason(data))
+  return { tone: "bad", text: "Unavailable" };
  const diverged = nodes.find((node) => node.differs_at !== null);
  if (diverged)
   return { tone: "bad", text: `Node ${diverged.id} has diverged` };
@@ -35,30 +37,46 @@ function OtherNodeLinks({ nodes }) {
   "Try node ",
   id)))));
 }
+function NodeBadge({ node }) {
+ const state = isSick(node) ? `${node.role} sick` : node.role;
+ return (h("i", { class: node.up ? state : "down", title: `node ${node.id}: ${node.up ? state.replace(" ", ", ") : "unreachable"}` }, node.id));
+}
+export function OutageBanner({ cluster: { data, error } }) {
+ const reason = data && !error && outageReason(data);
+ if (!reason)
+  return null;
+ const [summary, ...advice] = reason.split(". ");
+ return (h("section", { class: "outage", role: "alert" },
+  h("h2", null, summary),
+  h("p", null,
+   "Locks cannot be acquired through this node.",
+   " ",
+   advice.map((sentence) => `${sentence}. `.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part))),
+   h(OtherNodeLinks, { nodes: data.nodes.filter((node) => !node.up) }))));
+}
 export function Health({ cluster }) {
  const { tone, text } = summarizeHealth(cluster);
  return (h("div", { class: `health ${tone}` },
   h("a", { href: href({ view: "cluster", lock: "" }) },
-   cluster.data?.nodes.map(({ id, role, up }) => (h("i", { key: id, class: up ? role : "down", title: `node ${id}: ${up ? role : "unreachable"}` }, id))),
+   cluster.data?.nodes.map((node) => (h(NodeBadge, { key: node.id, node: node }))),
    h("span", { role: "status" }, text)),
   !!cluster.data?.redis_rejections?.entries.length && (h("a", { class: "elsewhere warn", href: href({ view: "cluster", lock: "" }) }, "Redis commands rejected")),
-  cluster.error === UNREACHABLE_MESSAGE && h(OtherNodeLinks, { nodes: cluster.data?.nodes.filter((node) => node.up) ?? [] }),
-  cluster.data?.unavailable_reason && h(OtherNodeLinks, { nodes: cluster.data.nodes.filter((node) => !node.up) })));
+  cluster.error === UNREACHABLE_MESSAGE && h(OtherNodeLinks, { nodes: cluster.data?.nodes.filter((node) => node.up) ?? [] })));
 }
-function warnings({ nodes, level, advice, failures_tolerated: tolerated }) {
+function warnings({ nodes, level, advice }) {
  const up = nodes.filter((node) => node.up);
  const versions = new Set(up.map((node) => node.version));
  const highest = Math.min(...up.map((node) => node.level_max ?? level));
- const messages = (tolerated === null ? up : nodes).flatMap((node) => node.problem ?? []);
- if (advice)
-  messages.push(advice);
+ const messages = advice ? [advice] : [];
  if (versions.size > 1)
   messages.push("The nodes are running different versions. Finish the upgrade.");
  else if (up.length === nodes.length && highest > level)
   messages.push(`All nodes support format level ${highest}: run leasehold cluster raise-level.`);
  return messages;
 }
-function NodeCard({ node, highestApplied }) {
+function NodeCard({ node, highestApplied, hasMajority }) {
+ const isWell = node.up && hasMajority && !isSick(node);
+ const problem = (node.up || hasMajority) && node.problem;
  const role = node.catching_up === null ? node.role : `joining (${node.catching_up}%)`;
  const roundTrips = (node.round_trips ?? []).map((to) => [`RTT to node ${to.node}`, `${formatNumber(to.micros / 1_000)} ms`]);
  const details = {
@@ -71,15 +89,16 @@ function NodeCard({ node, highestApplied }) {
   Version: node.version,
   TLS: node.encryption,
  };
- return (h("li", { class: "card" },
+ return (h("li", { class: !node.up ? "card down" : isSick(node) ? "card sick" : "card" },
   h("header", null,
    h("h3", null,
     "Node ",
     node.id),
-   h("span", { class: `badge ${!node.up ? "bad" : role === "leader" ? "good" : "dim"}` }, node.up ? role : "unreachable"),
+   h("span", { class: `badge ${!node.up ? "bad" : role === "leader" && isWell ? "good" : "dim"}` }, node.up ? role : "unreachable"),
    node.differs_at !== null ? (h("span", { class: "badge bad" },
     "diverged at ",
-    node.differs_at)) : (node.up && node.agreed_at !== null && h("small", null, "state is consistent"))),
+    node.differs_at)) : isSick(node) ? (h("span", { class: "badge warn" }, "sick")) : (isWell && node.agreed_at !== null && h("small", null, "state is consistent"))),
+  problem && h("p", { class: node.up ? "warn" : "bad" }, problem),
   h(Details, { of: details })));
 }
 function ClusterFacts({ cluster: { nodes, leader, term, level, failures_tolerated: tolerated } }) {
@@ -103,11 +122,10 @@ export function ClusterView({ cluster }) {
    h("h2", null, "Cluster"),
    h("small", null, data?.cluster_id),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
-  data?.unavailable_reason && h("p", { class: "bad" }, data.unavailable_reason),
   data &&
    warnings(data).map((warning) => (h("p", { key: warning, class: "warn" }, warning))),
   data ? h(ClusterFacts, { cluster: data }) : h(Placeholder, { error: error }),
-  h("ol", { class: "nodes" }, data?.nodes.map((node) => (h(NodeCard, { key: node.id, node: node, highestApplied: highestApplied })))),
+  h("ol", { class: "nodes" }, data?.nodes.map((node) => (h(NodeCard, { key: node.id, node: node, highestApplied: highestApplied, hasMajority: data.failures_tolerated !== null })))),
   h(TrendCharts, null),
   data?.redis_rejections && h(RejectionList, { rejections: data.redis_rejections, fetchedAt: fetchedAt }),
   h(Command, { subcommand: "cluster status", isClusterWide: true })));

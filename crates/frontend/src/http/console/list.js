@@ -3,7 +3,8 @@ import { lockId, WaitGraph } from "./chain.js";
 import { useMemo, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { href, isAllNamespaces, namespacesOf, route } from "./route.js";
+import { href, isAllNamespaces, namespaceFilter, namespacesOf, route } from "./route.js";
+import { InNamespace, OtherNamespaces } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { shellOperands } from "./words.js";
@@ -120,9 +121,13 @@ export function Pagination({ pages, next, onChange, }) {
 function EmptyList({ isLoaded, isContendedView, find, error, }) {
  if (!isLoaded)
   return h(Placeholder, { error: error });
+ const namespace = namespaceFilter(route.value);
  const qualifier = find ? " with this prefix" : "";
  return (h("p", { class: "empty" },
-  isContendedView ? `No contended locks${qualifier}.` : `No locks${qualifier} have holders or waiters.`,
+  isContendedView ? `No contended locks${qualifier}` : `No locks${qualifier} have holders or waiters`,
+  h(InNamespace, null),
+  ".",
+  namespace && h(OtherNamespaces, { namespace: namespace, prefix: find, isContendedOnly: isContendedView }),
   isContendedView && h("a", { href: href({ view: "locks" }) }, "Show all locks"),
   find && (h(Fragment, null,
    " ",

@@ -10,6 +10,7 @@ import { Fragment, h } from "./preact.js";
 import { refreshAll, usePoll } from "./poll.js";
 import { BlockingChain } from "./root.js";
 import { href, route } from "./route.js";
+import { InNamespace, OtherNamespaces } from "./scope.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { describeEndReason, shellOperands, shellQuote } from "./words.js";
 const POLL_MS = 3_000;
@@ -101,7 +102,11 @@ function LockDetails({ lock, fetchedAt, contended }) {
      "Cannot be acquired for another ",
      h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
      " (lock delay).")),
-    !lock.holders.length && !lock.delay_left_ms && h("p", null, "Not held."),
+    !lock.holders.length && !lock.delay_left_ms && (h("p", null,
+     "Not held",
+     h(InNamespace, { name: lock.namespace }),
+     ".",
+     h(OtherNamespaces, { namespace: lock.namespace, prefix: lock.name, isExact: true }))),
     lock.reservations && (h(ExpandableList, { of: lock.reservations, count: lock.reservations.length }, (reservation) => (h("li", { key: reservation.token, class: "warn" },
      "Reserved for another ",
      h(Duration, { ms: reservation.left_ms, at: fetchedAt, isCountdown: true }),

@@ -5,6 +5,7 @@ import { longestWait } from "./list.js";
 import { h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { isAllNamespaces, namespacesOf, route } from "./route.js";
+import { InNamespace } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { Command, Duration, Text } from "./text.js";
 import { TopTable, useTop } from "./top.js";
@@ -34,7 +35,10 @@ function ContendedCard({ contended, top }) {
  };
  return (h(Card, { title: "Contended locks", poll: contended, summary: waiters ? h("b", { class: "warn" }, summary) : "no waiters", more: waiters ? "waits" : "top" }, rows.length ? (h("table", { class: "stacked", ...interactionHandlers },
   h(Columns, { text: ["Lock"], numeric: ["Waiters", "Longest wait", "Last minute"] }),
-  h("tbody", null, rows.slice(0, ROWS).map(({ item }) => row(item))))) : (h("p", { class: "empty" }, "No locks are contended."))));
+  h("tbody", null, rows.slice(0, ROWS).map(({ item }) => row(item))))) : (h("p", { class: "empty" },
+  "No locks are contended",
+  h(InNamespace, null),
+  "."))));
 }
 function oldestHolders({ data, fetchedAt }) {
  const oldest = ({ namespace, name, holders }) => holders.slice(0, 1).map((holder) => ({ ...holder, namespace, name, fetchedAt }));
@@ -66,7 +70,10 @@ function LongestHeldCard({ contended, tracked }) {
     h("td", null,
      h(Text, { of: lock.owner })),
     h("td", { class: isTooLong(lock) ? "n bad" : "n" },
-     h(Duration, { ms: lock.held_ms, at: lock.fetchedAt })))))))) : (h("p", { class: "empty" }, "No locks are held.")),
+     h(Duration, { ms: lock.held_ms, at: lock.fetchedAt })))))))) : (h("p", { class: "empty" },
+   "No locks are held",
+   h(InNamespace, null),
+   ".")),
   isPartial && (h("p", { class: "note dim" },
    "Based on tracked locks, the longest waits and the first ",
    listed.data?.locks.length,

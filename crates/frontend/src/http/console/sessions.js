@@ -7,6 +7,7 @@ import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { href, replaceRoute, route } from "./route.js";
+import { InNamespace } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -91,7 +92,10 @@ export function SessionsView() {
      h("td", null))),
    h("tbody", null, rows.map(({ item, isRemoved }) => (h(SessionRow, { key: key(item), session: item, fetchedAt: fetchedAt, isRemoved: isRemoved, onClose: () => close(item) }))))),
   !data && h(Placeholder, { error: error }),
-  data && !rows.length && h("p", { class: "empty" }, "No open sessions. HTTP and Redis clients hold locks without a session."),
+  data && !rows.length && (h("p", { class: "empty" },
+   "No open sessions",
+   h(InNamespace, null),
+   ". HTTP and Redis clients hold locks without a session.")),
   h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),
   h(Command, { subcommand: "session ls" }),
   selected && (h(Dialog, { title: h(Fragment, null,

@@ -6,6 +6,7 @@ import { LockName } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { FAN_OUT_POLL_MS, usePoll } from "./poll.js";
 import { isAllNamespaces, namespaceFilter, route } from "./route.js";
+import { InNamespace } from "./scope.js";
 import { Command, Duration, Text } from "./text.js";
 import { escapeInvisible, formatDuration, formatNumber, pluralize } from "./words.js";
 export const useTracked = (runs) => usePoll("tracked", { namespace: namespaceFilter(route.use()), runs }, FAN_OUT_POLL_MS);
@@ -77,7 +78,10 @@ export function TrackedCard({ tracked, limit }) {
   locks.length ? (h("table", { class: "stacked" },
    h(Columns, { text: ["Lock", "State", limit ? "Runs" : "Recent runs"], numeric: ["Last run", ...counters.map(([label]) => label)] }),
    h("tbody", null, shown.map(row)))) : patterns.length ? (h("p", { class: "empty" }, "No lock that matches a tracked prefix has been acquired yet.")) : (h(Fragment, null,
-   h("p", { class: "note dim" }, "No locks are tracked. Track a lock or a prefix to keep its history and to see when a job misses a run:"),
+   h("p", { class: "note dim" },
+    "No locks are tracked",
+    h(InNamespace, null),
+    ". Track a lock or a prefix to keep its history and to see when a job misses a run:"),
    h(Command, { subcommand: "track", rest: "'cron/*' --expect-every 25h" }))),
   patterns.some(({ full }) => full) && h("p", { class: "note warn" }, "A prefix has reached its limit, so its new locks are not tracked.")));
 }
