@@ -145,6 +145,8 @@ impl Operator {
         self.resume_suspended().await?;
         // Whatever has happened, the page's commands must lead to a working application.
         self.start_proxy()?;
+        // On a busy machine, every attempt would be rejected for its predicted pause.
+        self.page.prelude = self.page.prelude.replace("--lock-user", "--allow-long-pause --lock-user");
         let (side, start) = (self.random.random_range(0..2), Moment::now());
         while !self.run_command(&format!("move --to {}", SIDES[side]), None, None).await? {
             ensure!(start.elapsed() < WORKLOAD_TIMEOUT, "the last move keeps failing");

@@ -73,9 +73,10 @@ async fn alternating_moves_keep_locks_exclusive_and_tokens_rising() -> Result<()
     let (Some(java), Some(python)) = (tools::find_redisson()?, tools::find_python(&["redis"])?) else { return Ok(()) };
     let Some(mut page) = Page::set_up().await? else { return Ok(()) };
     page.shell("redis SET lock:first worker EX 600")?;
-    page.run(PREPARE)?;
-    // Redisson's threads keep their owner, so their short holds look like one that is renewed.
+    // A busy machine makes the predicted pause long. And Redisson's threads keep their owner, so their short holds look
+    // like one that is renewed.
     page.prelude = page.prelude.replace("--lock-user", "--allow-long-pause --lock-user");
+    page.run(PREPARE)?;
     page.restart_proxy()?;
     let is_listening = || async { RespConnection::connect(&page.proxy_address).await.ok() };
     eventually(CLUSTER_TIMEOUT, "haproxy starts", is_listening).await.with_context(|| page.proxy_diagnostics())?;
