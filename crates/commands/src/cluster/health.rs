@@ -17,8 +17,9 @@ use super::endpoints::EndpointCheck;
 pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, and after the stated number of failures; \
      75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, a link is \
      broken, a node does not respond at its address in --endpoints, or a restore or an interrupted move has closed a namespace to Redis \
-     clients; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required. Warnings, as of \
-     clock skew or a certificate that expires within a week, go to stderr and do not affect the exit code.";
+     clients; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required. Warnings go to \
+     stderr and do not affect the exit code. They cover, for example, clock skew and a certificate that expires within \
+     a week.";
 
 /// How often a command that waits for the cluster checks it.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
