@@ -8,7 +8,8 @@ use leasehold_platform::stop_queue::{self, EntryKind};
 use leasehold_state_machine::StateMachine;
 
 use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};
-use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
+use crate::leader::failover::limits::SAMPLE_INTERVAL;
+use crate::leader::failover::monitor::StallMonitor;
 use crate::raft::progress::Evidence;
 use crate::transport::{Transport, is_from_member};
 use crate::types::clock::{deadline_after, time_until};
@@ -63,7 +64,7 @@ impl NodeRemover {
     /// is checked again for a while.
     async fn check(&self, membership: &Membership, number: NodeNumber, force: bool) -> Result<(), RemoveOutcome> {
         let leadership = &self.stalls.leadership;
-        let deadline = deadline_after(leadership.stall_limits().failed);
+        let deadline = deadline_after(leadership.limits().removal_check());
         loop {
             let catch_up_index = leadership.catch_up_index();
             let evidence = self.query_members(membership, number).await;

@@ -5,7 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::raft::progress::{Evidence, Progress, StallLimits};
+use crate::leader::failover::disk::Disk;
+use crate::leader::failover::limits::Limits;
+use crate::raft::progress::{Evidence, Progress};
 use crate::types::RaftId;
 
 /// Why a voter cannot be relied on. Causes come before their usual effects.
@@ -44,23 +46,21 @@ pub(crate) struct Assessment {
 
 impl Assessment {
     /// A voter below the log index `index` is lagging.
-    pub(crate) fn new(evidence: Evidence, index: u64, limits: StallLimits) -> Self {
+    pub(crate) fn new(evidence: Evidence, index: u64, limits: Limits) -> Self {
         let mut rules = vec![(Problem::Approved, evidence.is_approved)];
         if let Some(report) = &evidence.report {
-            let was_slow = (limits.failed..limits.sustained).contains(&report.last_sync);
-            let hung_after = if was_slow { limits.sustained } else { limits.failed };
-            let longest_sync = report.disk_stall.max(report.last_sync);
+            let disk = Disk::of(report, limits);
             rules.extend([
                 (Problem::Stopping, report.is_stopping),
-                (Problem::HungDisk, longest_sync >= hung_after),
-                (Problem::SlowDisk, (limits.slow_sync..hung_after).contains(&longest_sync)),
+                (Problem::HungDisk, disk.is_hung()),
+                (Problem::SlowDisk, disk.is_slow()),
                 (Problem::FullDisk, report.lacks_disk_space),
                 (Problem::NoDescriptors, report.lacks_descriptors),
                 (Problem::Starved, report.lacks_cpu),
                 (Problem::Detached, evidence.is_detached),
                 (Problem::Lagging, report.stored_index < index),
-                (Problem::Stalled, report.log_stall >= hung_after),
-                (Problem::SlowApply, report.durable_index < index),
+                (Problem::Stalled, report.log_stall >= disk.hung_after()),
+                (Problem::SlowApply, report.applied_index < index),
             ]);
         } else {
             rules.push((Problem::Lagging, evidence.index < index));
@@ -111,7 +111,7 @@ impl Voters {
         sets: Vec<BTreeSet<RaftId>>,
         evidence: impl IntoIterator<Item = (RaftId, Evidence)>,
         index: u64,
-        limits: StallLimits,
+        limits: Limits,
     ) -> Self {
         let voters = evidence.into_iter().filter(|(id, _)| sets.iter().any(|voters| voters.contains(id)));
         let assessed = voters.map(|(id, evidence)| (id, Assessment::new(evidence, index, limits))).collect();

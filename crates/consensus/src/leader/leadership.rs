@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -13,11 +13,12 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::apply::published::PublishedState;
+use crate::leader::failover::limits::Limits;
 use crate::leader::lag::CommitHistory;
-use crate::leader::yielding::YieldReason;
 use crate::raft::network::Network;
 use crate::raft::peer_stats::PeerStats;
-use crate::raft::progress::{Evidence, StallLimits};
+use crate::raft::progress::Evidence;
+use crate::raft::stance::StuckReason;
 use crate::raft::{Raft, server_changes};
 use crate::types::histogram::Histogram;
 use crate::types::runtime::spawn;
@@ -32,9 +33,6 @@ pub(crate) struct Leadership {
     pub(crate) published: Arc<PublishedState>,
     pub(super) network: Arc<Network>,
     pub(super) election_max: Duration,
-    /// Whether a stall of its disk or its link keeps this node from serving as a follower. It then reports no leader,
-    /// so that its clients move to another node.
-    pub(super) cannot_follow: AtomicBool,
     known_leader: KnownLeader,
     server_changes: watch::Receiver<()>,
     commit_history: Mutex<CommitHistory>,
@@ -81,7 +79,7 @@ struct LeaderReport {
     leader: LeaderId,
     /// This node may not have those entries yet.
     commit_index: u64,
-    yield_reason: Option<YieldReason>,
+    stuck_reason: Option<StuckReason>,
 }
 
 /// A leadership that no quorum has acknowledged yet. The leader may have been partitioned before the first
@@ -116,7 +114,6 @@ impl Leadership {
             published: Arc::clone(published),
             network: Arc::clone(network),
             election_max,
-            cannot_follow: AtomicBool::new(false),
             known_leader,
             server_changes: server_changes::watch(raft),
             commit_history,
@@ -181,8 +178,7 @@ impl Leadership {
         }
         self.network.has_lost_quorum.store(false, Ordering::Relaxed);
         self.network.snapshots.transfers.clear();
-        !self.cannot_follow.load(Ordering::Relaxed)
-            && self.leader_contact_age().is_some_and(|age| age <= contact_timeout)
+        !self.network.stance.get().cannot_follow && self.leader_contact_age().is_some_and(|age| age <= contact_timeout)
     }
 
     /// After this long without contact, the leader is considered unknown.
@@ -198,8 +194,8 @@ impl Leadership {
         metrics.state.is_leader() && has_committed && !self.network.has_lost_quorum.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn stall_limits(&self) -> StallLimits {
-        StallLimits::new(self.election_max, self.network.transport.timing.round_trip())
+    pub(crate) fn limits(&self) -> Limits {
+        Limits::new(self.election_max, self.network.transport.timing.round_trip())
     }
 
     /// Returns the peers that have recently responded to this node's heartbeats.
@@ -219,13 +215,13 @@ impl Leadership {
     }
 
     /// Ignores the appends of a deposed leader.
-    pub(crate) fn record_append(&self, append: &AppendEntriesRequest<TypeConfig>, yield_reason: Option<YieldReason>) {
+    pub(crate) fn record_append(&self, append: &AppendEntriesRequest<TypeConfig>, stuck_reason: Option<StuckReason>) {
         let (leader, commit) = (append.vote.leader_id, append.leader_commit);
         let mut report = self.leader_report.lock();
         if report.is_none_or(|last| last.leader <= leader) {
             let earlier = report.filter(|last| last.leader == leader).map_or(0, |last| last.commit_index);
             *report =
-                Some(LeaderReport { leader, commit_index: commit.map_or(0, |id| id.index).max(earlier), yield_reason });
+                Some(LeaderReport { leader, commit_index: commit.map_or(0, |id| id.index).max(earlier), stuck_reason });
         }
     }
 
@@ -233,9 +229,9 @@ impl Leadership {
         self.leader_report.lock().filter(|report| report.leader == leader)
     }
 
-    /// Returns `None` unless `leader` yields.
-    pub(super) fn yield_reason(&self, leader: LeaderId) -> Option<YieldReason> {
-        self.report_of(leader)?.yield_reason
+    /// Returns `None` unless `leader` has reported that it is stuck.
+    pub(super) fn stuck_reason(&self, leader: LeaderId) -> Option<StuckReason> {
+        self.report_of(leader)?.stuck_reason
     }
 
     /// Returns the vote that is on disk.

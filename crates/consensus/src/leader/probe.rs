@@ -125,7 +125,7 @@ impl Prober {
         let has_same_leader =
             response.leader.is_some() && response.leader.map(RaftId) == *self.leadership.known_leader().borrow();
         let voters: BTreeSet<RaftId> = membership.voter_ids().collect();
-        let assess = |index| Assessment::new(response.into(), index, self.leadership.stall_limits());
+        let assess = |index| Assessment::new(response.into(), index, self.leadership.limits());
         let is_healthy = required_index.is_some_and(|index| assess(index).can_lead(&voters));
         // A build before 0.3.0 reports its links only here.
         let reached = response.round_trips.iter().filter(|to| voters.iter().any(|voter| voter.number() == to.node));

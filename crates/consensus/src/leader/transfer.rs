@@ -27,7 +27,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) enum TransferInitiator {
     /// `cluster transfer-leader`. The new leader then ignores leader priorities.
     Operator,
-    /// The leader is stopping, is sick, is being removed, or has a lower priority than another voter.
+    /// The leader is stopping, resigns, is being removed, or has a lower priority than another voter.
     Node,
 }
 
@@ -159,8 +159,8 @@ async fn run_transfer(leadership: &Leadership, successor: RaftId, initiator: Tra
 /// Returns the other voter with the highest match index, preferring healthy ones, or `None` if this node is not the
 /// leader.
 pub(super) fn best_successor(leadership: &Leadership) -> Option<RaftId> {
-    let (index, limits) = (leadership.catch_up_index().unwrap_or(0), leadership.stall_limits());
-    let evidence = leadership.recent_evidence(limits.failed);
+    let (index, limits) = (leadership.catch_up_index().unwrap_or(0), leadership.limits());
+    let evidence = leadership.recent_evidence(limits.echo_report_age());
     let metrics = leadership.raft.metrics();
     let metrics = metrics.borrow_watched();
     if metrics.state != ServerState::Leader {

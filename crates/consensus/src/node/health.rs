@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use super::status::NodeState;
 use super::{Node, RaftInstance};
 use crate::leader::assessment::Problem;
+use crate::leader::failover::disk::Disk;
 use crate::leader::health::{ClusterHealth, DISK_REMEDY, LINK_REMEDY};
 use crate::raft::progress::Evidence;
 use crate::types::term::Term;
@@ -72,7 +73,7 @@ impl RaftInstance {
     /// leader, and which problems this node has, by their metric label.
     pub(super) fn health_metrics(&self) -> (Option<u32>, BTreeMap<&'static str, bool>) {
         let (own, peers) =
-            (*self.raft.node_id(), self.leadership.recent_evidence(self.leadership.stall_limits().failed));
+            (*self.raft.node_id(), self.leadership.recent_evidence(self.leadership.limits().echo_report_age()));
         let evidence = peers.into_iter().chain([(own, self.stalls.progress().into())]);
         let health = self.stalls.health(evidence.collect(), self.leadership.catch_up_index());
         let has = |problem| health.voters.assessed.get(&own).is_some_and(|own| own.problems.contains(&problem));
@@ -92,10 +93,10 @@ impl RaftInstance {
 
     /// Describes a lasting stall of this node or of its leader.
     pub(super) fn stall_reason(&self) -> Option<String> {
-        let (own, limits) = (self.stalls.progress(), self.leadership.stall_limits());
-        if own.disk_stall >= limits.sustained {
+        let (own, limits) = (self.stalls.progress(), self.leadership.limits());
+        if Disk::of(&own, limits).has_lasting_stall() {
             Some(format!("this node's disk does not complete writes: {DISK_REMEDY}"))
-        } else if own.leader_stall >= limits.failed {
+        } else if own.leader_stall >= limits.link_failure() {
             Some(format!("the leader's heartbeats arrive, but it does not respond to this node: {LINK_REMEDY}"))
         } else {
             self.commit_stall_reason()
@@ -104,13 +105,13 @@ impl RaftInstance {
 
     /// Describes a lasting stall of the leader's log.
     pub(super) fn commit_stall_reason(&self) -> Option<String> {
-        let (leader, limits) = ((*self.leadership.known_leader().borrow())?, self.leadership.stall_limits());
+        let (leader, limits) = ((*self.leadership.known_leader().borrow())?, self.leadership.limits());
         let report = if leader == *self.raft.node_id() {
             self.stalls.progress()
         } else {
-            self.network.peer_stats.for_peer(leader).recent_evidence(limits.failed)?.report?
+            self.network.peer_stats.for_peer(leader).recent_evidence(limits.echo_report_age())?.report?
         };
-        (report.log_stall >= limits.sustained).then(|| {
+        (report.log_stall >= limits.reported_stall()).then(|| {
             format!("the leader, node {}, commits no entries: check the nodes' disks and links", leader.number())
         })
     }

@@ -24,17 +24,19 @@ use crate::cluster::remove::{NodeRemover, RemoveOutcome};
 use crate::cluster::waiting_nodes::WaitingNodes;
 use crate::integrity::driver::{Integrity, hashes};
 use crate::leader::failover::driver::FailoverDriver;
+use crate::leader::failover::echo;
+use crate::leader::failover::limits::SAMPLE_INTERVAL;
+use crate::leader::failover::monitor::StallMonitor;
 use crate::leader::leadership::Leadership;
 use crate::leader::queue::ProposerHandle;
-use crate::leader::stalls::{SAMPLE_INTERVAL, StallMonitor};
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
-use crate::leader::yielding::YieldReason;
-use crate::leader::{echo, forward, read_index};
+use crate::leader::{forward, read_index};
 use crate::node::peer_queries::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::compat::commit_bound::CommitBound;
 use crate::raft::compat::heartbeat_sync;
 use crate::raft::network::Network;
+use crate::raft::stance::StuckReason;
 use crate::storage::identity::{Identity, IdentityFile};
 use crate::storage::log::LogStore;
 use crate::transport::convert::{self, MalformedMessage};
@@ -322,8 +324,9 @@ impl Peer for PeerService {
         let (network, response_network) = (Arc::clone(&self.network), Arc::clone(&self.network));
         let are_heartbeats = request.metadata().contains_key(HEARTBEATS_HEADER);
         let requests = request.into_inner().scan((), move |(), message| {
+            let stuck = message.as_ref().ok().and_then(StuckReason::from_append);
             if let Ok(message) = &message
-                && (!message.alone || message.stalled_at > 0)
+                && stuck != Some(StuckReason::NoQuorum)
             {
                 leadership.record_leader_contact();
                 network.memory_status.set_out_of_memory_voter(message.voter_without_memory);
@@ -331,8 +334,8 @@ impl Peer for PeerService {
             // The first bad message ends the stream.
             std::future::ready(match message {
                 Ok(message) if integrity.check_append(&message).is_err() => None,
-                Ok(message @ pb::AppendRequest { alone, stalled_at, .. }) => convert::append_from_pb(message)
-                    .inspect(|append| leadership.record_append(append, YieldReason::from_append(alone, stalled_at)))
+                Ok(message) => convert::append_from_pb(message)
+                    .inspect(|append| leadership.record_append(append, stuck))
                     .inspect_err(|error| tracing::error!(%error, "rejected an append"))
                     .ok(),
                 Err(status) => {

@@ -14,7 +14,7 @@ use crate::cluster::removal_watch::RemovalWatcher;
 use crate::cluster::remove::NodeRemover;
 use crate::cluster::retirement::notify_replaced_clusters;
 use crate::cluster::{stale_peers, waiting_nodes};
-use crate::leader::echo;
+use crate::leader::failover::echo;
 use crate::leader::probe::Prober;
 use crate::node::peer_service::PeerService;
 use crate::raft::membership;
@@ -89,7 +89,7 @@ impl RaftInstance {
         self.spawn_until_stopped(|node| async move { node.stop_with(node.test_idle_disk().await) });
         self.spawn_until_stopped(|node| async move { node.check_free_space().await });
         self.spawn_until_stopped(|node| async move {
-            node.stop_with(node.failover.run(&node.options, &node.forwarder).await);
+            node.stop_with(node.failover.run(&node.forwarder).await);
         });
         let node = Arc::clone(self);
         let fatal = move |error| node.stop_with(StopReason::Fatal(error));

@@ -18,6 +18,7 @@ use tonic::{Status, Streaming};
 
 use crate::raft::network::{APPEND_TIMEOUT, AppendRpcResult, Network, network_error, unreachable_error};
 use crate::raft::peer_stats::PeerStats;
+use crate::raft::stance::StuckReason;
 use crate::transport::convert;
 use crate::types::{LeaderId, TypeConfig};
 
@@ -70,14 +71,14 @@ impl AppendTracker {
             failpoint!("peer_append::send::before", pass);
             sent.pending_requests.fetch_add(1, Ordering::AcqRel);
             sent.leader.get_or_init(|| request.vote.leader_id);
-            let has_lost_quorum = network.has_lost_quorum.load(Ordering::Relaxed);
-            let stalled_at = if has_lost_quorum { 0 } else { network.stalled_at.load(Ordering::Relaxed) };
-            pb::AppendRequest {
-                alone: has_lost_quorum || stalled_at > 0,
-                stalled_at,
-                voter_without_memory: network.memory_status.out_of_memory_voter(),
-                ..convert::append_to_pb(request)
+            let voter_without_memory = network.memory_status.out_of_memory_voter();
+            let mut append = pb::AppendRequest { voter_without_memory, ..convert::append_to_pb(request) };
+            if network.has_lost_quorum.load(Ordering::Relaxed) {
+                StuckReason::NoQuorum.add_to(&mut append);
+            } else if let Some(last_index) = network.stance.get().stuck_at {
+                StuckReason::NoCommit { last_index }.add_to(&mut append);
             }
+            append
         });
         let end = stream::poll_fn(move |_| {
             end.all_sent.store(true, Ordering::Release);

@@ -15,6 +15,7 @@ pub(crate) mod progress;
 pub(crate) mod server_changes;
 #[cfg(test)]
 mod snapshot_tests;
+pub(crate) mod stance;
 pub(crate) mod vote_pacing;
 
 use crate::apply::applier::Applier;

@@ -7,7 +7,7 @@ use std::io::Read;
 use std::path::PathBuf;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -38,6 +38,7 @@ use crate::raft::append_tracker::{AppendTracker, PERSIST_TIMEOUT};
 use crate::raft::heartbeats::HeartbeatStream;
 use crate::raft::memory::MemoryStatus;
 use crate::raft::peer_stats::{PeerStats, PeerStatsMap};
+use crate::raft::stance::PublishedStance;
 use crate::raft::vote_pacing::VotePacing;
 use crate::transport::{Client, ConnectionPurpose, HEARTBEATS_HEADER, Transport, convert};
 use crate::types::runtime::spawn_blocking;
@@ -71,12 +72,9 @@ pub(crate) struct Network {
     pub(crate) acks: PeerAcks,
     /// Whether this node is the leader but has lost contact with a quorum. Sent with each append.
     pub(crate) has_lost_quorum: AtomicBool,
-    /// The last log index while this node yields as the leader (RULES.md, M121), or 0. Sent with each append.
-    pub(crate) stalled_at: AtomicU64,
+    pub(crate) stance: PublishedStance,
     /// Whether an operator requested the current leadership transfer. Sent with the transfer request.
     pub(crate) is_manual_transfer: AtomicBool,
-    /// While set, this node sends no pre-votes, and so cannot start an election. It still votes.
-    pub(crate) is_campaign_delayed: AtomicBool,
     pub(crate) vote_pacing: VotePacing,
     commit_notices: CommitNotices,
 }
@@ -95,9 +93,8 @@ impl Network {
             memory_status,
             acks,
             has_lost_quorum,
-            stalled_at: AtomicU64::new(0),
+            stance: PublishedStance::default(),
             is_manual_transfer,
-            is_campaign_delayed: AtomicBool::new(false),
             vote_pacing: VotePacing::default(),
             commit_notices,
         })
@@ -316,7 +313,7 @@ impl NetVote<TypeConfig> for PeerLink {
     }
 
     async fn pre_vote(&mut self, rpc: VoteRequest<TypeConfig>, option: RPCOption) -> VoteRpcResult {
-        if self.network.is_campaign_delayed.load(Ordering::Relaxed) {
+        if self.network.stance.get().is_campaign_delayed {
             return Err(network_error("this node has a hung disk, or is in contact with its leader"));
         }
         if self.network.vote_pacing.is_election_running() {

@@ -1,4 +1,4 @@
-//! What a node reports about its own progress, and how long a stall may last. `leader::stalls` takes the measurements.
+//! What a node reports about its own progress. `leader::failover` takes the measurements.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -6,16 +6,12 @@ use std::time::Duration;
 use leasehold_proto::peer as pb;
 
 use crate::types::RaftId;
-use crate::types::timing::call_timeout;
-
-/// Short election timeouts do not shorten the limits below this, because disks and TCP do not get faster with them.
-const STALL_UNIT_MIN: Duration = Duration::from_millis(800);
 
 /// A stall is the time for which work has been pending without any of it completing. Slow work is not a stall.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Progress {
-    /// The last log index that is both on disk and applied.
-    pub(crate) durable_index: u64,
+    /// The last log index that is both on disk and applied. On the wire, it is `durable_index`.
+    pub(crate) applied_index: u64,
     /// The last log index that is on disk.
     pub(crate) stored_index: u64,
     /// How long ago the current leader last got entries or a part of a snapshot through to this node. Only a leader
@@ -73,7 +69,7 @@ impl From<pb::Progress> for Progress {
     fn from(message: pb::Progress) -> Self {
         let duration = |ms: u32| Duration::from_millis(ms.into());
         Self {
-            durable_index: message.durable_index,
+            applied_index: message.durable_index,
             stored_index: message.stored_index.max(message.durable_index),
             append_age: message.append_age_ms.map(duration),
             catch_up_index: message.catch_up_index,
@@ -95,7 +91,7 @@ impl From<Progress> for pb::Progress {
     fn from(progress: Progress) -> Self {
         let ms = |duration: Duration| u32::try_from(duration.as_millis()).unwrap_or(u32::MAX);
         Self {
-            durable_index: progress.durable_index,
+            durable_index: progress.applied_index,
             stored_index: progress.stored_index,
             append_age_ms: progress.append_age.map(ms),
             catch_up_index: progress.catch_up_index,
@@ -111,33 +107,5 @@ impl From<Progress> for pb::Progress {
             lacks_descriptors: progress.lacks_descriptors,
             is_stopping: progress.is_stopping,
         }
-    }
-}
-
-/// The limits on stalls. The figures are for the default settings on a fast network.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct StallLimits {
-    /// 0.4 s: an older report does not count.
-    pub(crate) report_age: Duration,
-    /// 0.8 s: the timeout of an echo.
-    pub(crate) echo: Duration,
-    /// 1.5 s: a disk or link counts as failed, and a leader that does not serve is replaced. This outlasts three
-    /// retransmissions by TCP.
-    pub(crate) failed: Duration,
-    /// 1.5 s: a disk is slow. Unlike the other limits, this does not grow with the round trip.
-    pub(crate) slow_sync: Duration,
-    /// 5 s: the stall is logged, and the node is not ready. Cloud disks sometimes pause for almost this long.
-    pub(crate) sustained: Duration,
-    /// 60 s: a node whose disk hangs exits. Monitoring has seen the stall by then.
-    pub(crate) fatal: Duration,
-}
-
-impl StallLimits {
-    pub(crate) fn new(election_max: Duration, round_trip: Duration) -> Self {
-        let unit = (2 * election_max).max(STALL_UNIT_MIN);
-        let slow_sync = unit * 15 / 8;
-        let [report_age, echo, failed, sustained, fatal] =
-            [unit / 2, unit, slow_sync, unit * 25 / 4, unit * 75].map(|base| call_timeout(base, round_trip));
-        Self { report_age, echo, failed, slow_sync, sustained, fatal }
     }
 }

@@ -1,5 +1,6 @@
 //! Answers an operator's questions from the assessments of the voters: what is wrong, and what may stop or be removed?
 
+mod inputs;
 #[cfg(test)]
 mod tests;
 

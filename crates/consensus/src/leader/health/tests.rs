@@ -3,7 +3,8 @@ use std::time::Duration;
 
 use super::*;
 use crate::leader::assessment::Assessment;
-use crate::raft::progress::{Evidence, Progress, StallLimits};
+use crate::leader::failover::limits::Limits;
+use crate::raft::progress::{Evidence, Progress};
 
 #[derive(Debug, Clone, Copy)]
 enum Fault {
@@ -29,11 +30,11 @@ use Fault::*;
 
 fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
     let voters: BTreeSet<RaftId> = (1..=size).map(RaftId).collect();
-    let report = Progress { durable_index: 9, stored_index: 9, reachable_peers: voters.clone(), ..Progress::default() };
+    let report = Progress { applied_index: 9, stored_index: 9, reachable_peers: voters.clone(), ..Progress::default() };
     let healthy = Evidence { index: 9, ..report.into() };
     let mut evidence: BTreeMap<_, _> = voters.iter().map(|id| (*id, healthy.clone())).collect();
     let (mut lost_peers, mut out_of_memory) = (BTreeSet::new(), BTreeSet::new());
-    let limits = StallLimits::new(Duration::ZERO, Duration::ZERO);
+    let limits = Limits::new(Duration::ZERO, Duration::ZERO);
     for fault in faults {
         let (Down(id)
         | Lost(id)
@@ -55,12 +56,12 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
         match *fault {
             Down(_) => drop(evidence.remove(&RaftId(id))),
             Lost(_) => lost_peers.extend(evidence.remove_entry(&RaftId(id)).map(|(id, _)| id)),
-            HungDisk(_) => report.disk_stall = limits.failed,
-            SlowDisk(_) => report.last_sync = limits.failed,
+            HungDisk(_) => report.disk_stall = Duration::from_millis(1_500),
+            SlowDisk(_) => report.last_sync = Duration::from_millis(1_500),
             FullDisk(_) => report.lacks_disk_space = true,
-            Lagging(_) => (report.stored_index, report.durable_index, voter.index) = (8, 8, 8),
-            SlowApply(_) => report.durable_index = 8,
-            Stalled(_) => report.log_stall = limits.failed,
+            Lagging(_) => (report.stored_index, report.applied_index, voter.index) = (8, 8, 8),
+            SlowApply(_) => report.applied_index = 8,
+            Stalled(_) => report.log_stall = Duration::from_millis(1_500),
             Detached(_) => voter.is_detached = true,
             Cut(_, to) => assert!(report.reachable_peers.remove(&RaftId(to))),
             Starved(_) => report.lacks_cpu = true,
@@ -128,7 +129,7 @@ fn tolerance_stops_and_problems_follow_from_disks_indexes_and_links() {
 fn slow_disk_is_reported_whatever_the_round_trip() {
     let ms = Duration::from_millis;
     for round_trip in [0, 100, 429].map(ms) {
-        let limits = StallLimits::new(Duration::ZERO, round_trip);
+        let limits = Limits::new(Duration::ZERO, round_trip);
         for (sync, is_working) in [(1_400, true), (1_500, false), (2_800, false), (9_000, false)] {
             let completed = Progress { last_sync: ms(sync), ..Progress::default() };
             for report in [completed, Progress { disk_stall: ms(sync), ..Progress::default() }] {

@@ -102,7 +102,8 @@ pub(crate) struct SyncStatus {
     pub(crate) completed_count: u64,
     pub(crate) completed_at: Option<Instant>,
     pub(crate) last_duration: Duration,
-    pub(crate) durable_index: u64,
+    /// The index of the last entry that is on disk.
+    pub(crate) stored_index: u64,
 }
 
 #[derive(Default)]
@@ -134,7 +135,7 @@ impl Flusher {
         let (wake_sender, mut wake) = mpsc::unbounded_channel();
         let marker_state = Mutex::new(MarkerState { file, truncation_count: 0 });
         let mut queue = SyncQueue::default();
-        queue.status.durable_index = log.lock().state().last_log_id.map_or(0, StoredLogId::index);
+        queue.status.stored_index = log.lock().state().last_log_id.map_or(0, StoredLogId::index);
         let flusher = Arc::new(Self {
             queue: Mutex::new(queue),
             marker_state,
@@ -231,7 +232,7 @@ impl Flusher {
         queue.status.completed_count += 1;
         queue.status.completed_at = Some(histogram::now());
         if let Ok((last, duration)) = result {
-            (queue.status.durable_index, queue.status.last_duration) = (last.map_or(0, StoredLogId::index), duration);
+            (queue.status.stored_index, queue.status.last_duration) = (last.map_or(0, StoredLogId::index), duration);
         }
         if let Err(error) = result {
             tracing::error!(%error, "failed to sync the log; stopping this node");

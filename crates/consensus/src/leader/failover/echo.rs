@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_proto::peer as pb;
 use tonic::Code;
 
-use crate::leader::stalls::StallMonitor;
+use super::monitor::StallMonitor;
 use crate::raft::membership;
 use crate::transport::ConnectionPurpose;
 use crate::types::{Member, RaftId};
@@ -66,7 +66,7 @@ async fn send_echo(monitor: &StallMonitor, id: RaftId, member: &Member) -> bool 
     let request = transport.request_to(id, member, pb::EchoRequest { padding: Bytes::from_static(&PADDING) });
     let call = async { transport.member_client(id, member, purpose)?.echo(request).await };
     // The second timeout applies while the round trip is unknown.
-    let timeout = monitor.leadership.stall_limits().echo.max(transport.timing.call_timeout(Duration::ZERO));
+    let timeout = monitor.leadership.limits().response_timeout().max(transport.timing.call_timeout(Duration::ZERO));
     match tokio::time::timeout(timeout, call).await {
         Ok(Ok(response)) => network.peer_stats.for_peer(id).record_report(response.into_inner().progress),
         // The peer runs an older build.
