@@ -34,6 +34,7 @@ pub(crate) struct Leadership {
     pub(super) network: Arc<Network>,
     pub(super) election_max: Duration,
     known_leader: KnownLeader,
+    unconfirmed: Mutex<Option<UnconfirmedLeadership>>,
     server_changes: watch::Receiver<()>,
     commit_history: Mutex<CommitHistory>,
     /// What the latest leader has sent with its appends.
@@ -115,6 +116,7 @@ impl Leadership {
             network: Arc::clone(network),
             election_max,
             known_leader,
+            unconfirmed: Mutex::default(),
             server_changes: server_changes::watch(raft),
             commit_history,
             leader_report,
@@ -125,9 +127,9 @@ impl Leadership {
         });
         let watcher = Arc::clone(&this);
         spawn(async move {
-            let (mut changes, mut unconfirmed) = (watcher.server_changes(), None);
+            let mut changes = watcher.server_changes();
             while !stop.is_cancelled() {
-                watcher.refresh_known_leader(&mut unconfirmed);
+                watcher.refresh_known_leader();
                 tokio::select! {
                     () = stop.cancelled() => {}
                     changed = changes.changed() => if changed.is_err() { break },
@@ -144,9 +146,8 @@ impl Leadership {
         self.server_changes.clone()
     }
 
-    fn refresh_known_leader(&self, unconfirmed: &mut Option<UnconfirmedLeadership>) {
-        let leader =
-            self.has_recent_contact(unconfirmed).then(|| self.current_leader().map(|(leader, _)| leader)).flatten();
+    fn refresh_known_leader(&self) {
+        let leader = self.has_recent_contact().then(|| self.current_leader().map(|(leader, _)| leader)).flatten();
         let was_known = self.known_leader.raft_id.borrow().is_some();
         self.known_leader.set(leader);
         // Skip the first sample after contact is established: openraft may not have processed the leader's commit index
@@ -160,25 +161,31 @@ impl Leadership {
 
     /// Returns whether this node has had recent contact with a quorum if it is the leader, or with the leader
     /// otherwise.
-    fn has_recent_contact(&self, unconfirmed: &mut Option<UnconfirmedLeadership>) -> bool {
-        let contact_timeout = self.scaled_contact_timeout();
-        if let Ok(leader) = self.raft.as_leader() {
-            // A sole voter receives no responses, so its last quorum acknowledgement would age while it is idle.
-            if has_single_voter(&self.raft) {
-                self.network.has_lost_quorum.store(false, Ordering::Relaxed);
-                return true;
-            }
-            let age = leader.last_quorum_acked().map(|acked| acked.elapsed());
-            let age = age.unwrap_or_else(|| {
-                UnconfirmedLeadership::track_elapsed(unconfirmed, self.term(), self.published.clock.monotonic())
-            });
-            // Appends carry this flag to the followers that this node can still reach.
-            self.network.has_lost_quorum.store(age > contact_timeout, Ordering::Relaxed);
-            return age <= contact_timeout;
+    fn has_recent_contact(&self) -> bool {
+        if self.raft.as_leader().is_ok() {
+            return !self.has_lost_quorum();
         }
-        self.network.has_lost_quorum.store(false, Ordering::Relaxed);
         self.network.snapshots.transfers.clear();
-        !self.network.stance.get().cannot_follow && self.leader_contact_age().is_some_and(|age| age <= contact_timeout)
+        !self.network.stance.get().cannot_follow
+            && self.leader_contact_age().is_some_and(|age| age <= self.scaled_contact_timeout())
+    }
+
+    /// Returns whether this node is the leader, but no quorum has responded to it recently.
+    pub(super) fn has_lost_quorum(&self) -> bool {
+        self.quorum_contact_age().is_some_and(|age| age > self.scaled_contact_timeout())
+    }
+
+    /// Returns the age of the last heartbeat that a quorum has acknowledged, if this node is the leader.
+    fn quorum_contact_age(&self) -> Option<Duration> {
+        let leader = self.raft.as_leader().ok()?;
+        // A sole voter receives no responses, so its last quorum acknowledgement would age while it is idle.
+        if has_single_voter(&self.raft) {
+            return Some(Duration::ZERO);
+        }
+        Some(leader.last_quorum_acked().map(|acked| acked.elapsed()).unwrap_or_else(|| {
+            let (term, now) = (self.term(), self.published.clock.monotonic());
+            UnconfirmedLeadership::track_elapsed(&mut self.unconfirmed.lock(), term, now)
+        }))
     }
 
     /// After this long without contact, the leader is considered unknown.
@@ -188,10 +195,12 @@ impl Leadership {
 
     /// Returns whether this node is the leader, has committed an entry of its term, and is in contact with a quorum.
     pub(crate) fn is_established_leader(&self) -> bool {
+        // Call this before borrowing the metrics. Borrowing them twice in one task can deadlock with a waiting writer.
+        let has_lost_quorum = self.has_lost_quorum();
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let has_committed = metrics.local_committed.is_some_and(|last| last.leader_id == metrics.vote.leader_id);
-        metrics.state.is_leader() && has_committed && !self.network.has_lost_quorum.load(Ordering::Relaxed)
+        metrics.state.is_leader() && has_committed && !has_lost_quorum
     }
 
     pub(crate) fn limits(&self) -> Limits {

@@ -18,7 +18,6 @@ use tonic::{Status, Streaming};
 
 use crate::raft::network::{APPEND_TIMEOUT, AppendRpcResult, Network, network_error, unreachable_error};
 use crate::raft::peer_stats::PeerStats;
-use crate::raft::stance::StuckReason;
 use crate::transport::convert;
 use crate::types::{LeaderId, TypeConfig};
 
@@ -72,11 +71,10 @@ impl AppendTracker {
             sent.pending_requests.fetch_add(1, Ordering::AcqRel);
             sent.leader.get_or_init(|| request.vote.leader_id);
             let voter_without_memory = network.memory_status.out_of_memory_voter();
+            let stuck = network.stance.get().stuck_reason(request.vote.leader_id);
             let mut append = pb::AppendRequest { voter_without_memory, ..convert::append_to_pb(request) };
-            if network.has_lost_quorum.load(Ordering::Relaxed) {
-                StuckReason::NoQuorum.add_to(&mut append);
-            } else if let Some(last_index) = network.stance.get().stuck_at {
-                StuckReason::NoCommit { last_index }.add_to(&mut append);
+            if let Some(reason) = stuck {
+                reason.add_to(&mut append);
             }
             append
         });

@@ -70,8 +70,6 @@ pub(crate) struct Network {
     pub(crate) peer_stats: PeerStatsMap,
     pub(crate) memory_status: MemoryStatus,
     pub(crate) acks: PeerAcks,
-    /// Whether this node is the leader but has lost contact with a quorum. Sent with each append.
-    pub(crate) has_lost_quorum: AtomicBool,
     pub(crate) stance: PublishedStance,
     /// Whether an operator requested the current leadership transfer. Sent with the transfer request.
     pub(crate) is_manual_transfer: AtomicBool,
@@ -85,14 +83,13 @@ impl Network {
         snapshots: Arc<SnapshotStore>,
         commit_notices: CommitNotices,
     ) -> Arc<Self> {
-        let (peer_stats, memory_status, acks, has_lost_quorum, is_manual_transfer) = Default::default();
+        let (peer_stats, memory_status, acks, is_manual_transfer) = Default::default();
         Arc::new(Self {
             transport,
             snapshots,
             peer_stats,
             memory_status,
             acks,
-            has_lost_quorum,
             stance: PublishedStance::default(),
             is_manual_transfer,
             vote_pacing: VotePacing::default(),

@@ -5,12 +5,12 @@ use std::time::Duration;
 use leasehold_proto::peer as pb;
 use parking_lot::Mutex;
 
-use crate::types::Vote;
+use crate::types::{LeaderId, Vote};
 
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Stance {
-    /// The index of the last entry while this node is a stuck leader. Sent with each append.
-    pub(crate) stuck_at: Option<u64>,
+    /// The leadership in which this node is stuck, and why. Sent with each append.
+    pub(crate) stuck: Option<(LeaderId, StuckReason)>,
     /// While set, this node sends no pre-votes, and so cannot start an election. It still votes.
     pub(crate) is_campaign_delayed: bool,
     /// While set, this node reports no leader unless it leads, so that its clients move to another node.
@@ -18,6 +18,13 @@ pub(crate) struct Stance {
     /// While set, this node asks leaders not to transfer to it.
     pub(crate) is_backing_off: bool,
     pub(crate) void_lease: Option<VoidLease>,
+}
+
+impl Stance {
+    /// A node can be elected again between two samples, and the new leadership must not inherit the verdict.
+    pub(crate) fn stuck_reason(self, leadership: LeaderId) -> Option<StuckReason> {
+        self.stuck.filter(|(stuck, _)| *stuck == leadership).map(|(_, reason)| reason)
+    }
 }
 
 /// Only the failover task writes this, once per step and as a whole, so a reader never sees half a decision.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use super::disk::Disk;
 use super::election::{campaign_times, delays_campaign};
 use super::limits::SAMPLE_INTERVAL;
-use super::tenure::{Tenure, is_stuck};
+use super::tenure::{Tenure, stuck_reason};
 use super::view::View;
+use crate::raft::stance::StuckReason;
 use crate::types::RaftId;
 
 /// The number of probes after a broken stream. An exiting process may still accept connections briefly after its first
@@ -47,10 +48,17 @@ pub(super) struct Outcome {
     pub(super) action: Option<Action>,
     /// Whether this node has just stepped down while it was impaired.
     pub(super) has_stepped_down: bool,
-    /// The index of the last entry, if this node is a stuck leader.
-    pub(super) stuck_at: Option<u64>,
+    /// Why this node is stuck, if it is a leader that is.
+    pub(super) stuck: Option<StuckReason>,
     pub(super) is_campaign_delayed: bool,
     pub(super) is_backing_off: bool,
+}
+
+impl Outcome {
+    /// Returns the outcome without any of these rules. A lost quorum is still reported, because log time depends on it.
+    pub(super) fn of_plain_raft(view: &View<'_>) -> Self {
+        Self { stuck: view.has_lost_quorum.then_some(StuckReason::NoQuorum), ..Self::default() }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -77,7 +85,7 @@ impl Failover {
         Outcome {
             action: is_due.then(|| self.tenure.decide(view).or_else(|| self.decide_as_follower(event, view))).flatten(),
             has_stepped_down,
-            stuck_at: view.last_index.filter(|_| is_stuck(view)),
+            stuck: stuck_reason(view),
             is_campaign_delayed: delays_campaign(view),
             is_backing_off: self.tenure.step_downs.is_active(view.now),
         }

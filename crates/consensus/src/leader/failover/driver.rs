@@ -125,12 +125,13 @@ impl FailoverDriver {
                 return StopReason::Fatal(format!("the disk has completed no write for {seconds} s: {DISK_REMEDY}"));
             }
             network.vote_pacing.update(view.expected_syncs(), view.voter_sets.first().map_or(0, BTreeSet::len));
-            let Outcome { action, has_stepped_down, stuck_at, is_campaign_delayed, is_backing_off } =
+            let Outcome { action, has_stepped_down, stuck, is_campaign_delayed, is_backing_off } =
                 match self.is_plain_raft.load(Ordering::Relaxed) {
-                    true => Outcome { is_backing_off: stance.is_backing_off, ..Outcome::default() },
+                    true => Outcome::of_plain_raft(&view),
                     false => failover.step(event, &view, running.as_ref()),
                 };
-            stance = Stance { stuck_at, is_campaign_delayed, is_backing_off, ..stance };
+            let stuck = stuck.map(|reason| (vote.leader_id, reason));
+            stance = Stance { stuck, is_campaign_delayed, is_backing_off, ..stance };
             network.stance.publish(stance);
             if has_stepped_down {
                 tracing::warn!("stepping down as the leader: it could not serve: run `leasehold cluster health`");
@@ -173,6 +174,7 @@ impl FailoverDriver {
             id: *leadership.raft.node_id(),
             leader: leadership.with_current_leader(|leader, _| leader),
             led_term: is_leader.then(|| leadership.term()),
+            has_lost_quorum: leadership.has_lost_quorum(),
             voter_sets: membership::voter_sets(&leadership.raft),
             own: self.stalls.progress(),
             peers: leadership.recent_evidence(report_age),

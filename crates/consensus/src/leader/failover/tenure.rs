@@ -6,6 +6,19 @@ use super::backoff::LeadershipBackoff;
 use super::decision::Action;
 use super::disk::Disk;
 use super::view::View;
+use crate::raft::stance::StuckReason;
+
+/// Returns what this node reports in its appends, if it is a leader that commits nothing.
+///
+/// A leader that can send but not receive has no quorum, yet its followers hear it. They do not count its appends as
+/// contact, so log time stands still and their clients move. openraft also makes such a leader fall silent for 0.8 s at
+/// a time, from 0.4 s after the last acknowledgement of a quorum, so plain Raft may replace it first.
+pub(super) fn stuck_reason(view: &View<'_>) -> Option<StuckReason> {
+    if view.has_lost_quorum {
+        return Some(StuckReason::NoQuorum);
+    }
+    view.last_index.filter(|_| commits_nothing(view)).map(|last_index| StuckReason::NoCommit { last_index })
+}
 
 /// Returns whether this node is the leader, has a quorum, and yet applies none of its pending entries.
 ///
@@ -13,7 +26,7 @@ use super::view::View;
 /// or if it needs its own hung disk for a quorum. The leader cannot know whether another node would do better, since
 /// the same fault may hide the followers' reports. So it only reports the fact and keeps working, and the followers'
 /// challenge shows whether a majority can do without it.
-pub(super) fn is_stuck(view: &View<'_>) -> bool {
+fn commits_nothing(view: &View<'_>) -> bool {
     view.led_term.is_some() && view.own.log_stall >= view.limits.stuck_leader()
 }
 
@@ -81,7 +94,7 @@ impl Tenure {
     /// still votes and campaigns, because it may have the only log that can win.
     pub(super) fn record_step_down(&mut self, view: &View<'_>) -> bool {
         let is_impaired =
-            view.led_term.is_some() && (is_stuck(view) || view.is_unreachable() || view.disk().impairs_leader());
+            view.led_term.is_some() && (commits_nothing(view) || view.is_unreachable() || view.disk().impairs_leader());
         let has_stepped_down = std::mem::replace(&mut self.was_impaired, is_impaired) && view.led_term.is_none();
         if has_stepped_down {
             self.step_downs.record_use(view.now);

@@ -18,6 +18,8 @@ pub(super) struct View<'a> {
     pub(super) leader: Option<RaftId>,
     /// The current term, if this node is the leader and has a quorum.
     pub(super) led_term: Option<u64>,
+    /// Whether this node is the leader, but no quorum has responded to it for 0.8 s.
+    pub(super) has_lost_quorum: bool,
     /// There are two sets during a membership change.
     pub(super) voter_sets: Vec<BTreeSet<RaftId>>,
     pub(super) own: Progress,

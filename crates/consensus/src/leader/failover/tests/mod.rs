@@ -64,6 +64,7 @@ fn view<'a>(links: &'a Links, size: u64, id: u64, reports: &[Report]) -> View<'a
         priority: Some(0),
         links,
         last_index: Some(9),
+        has_lost_quorum: false,
         renewal_age: None,
         timeouts: RaftTimeouts { heartbeat: ms(100), leader_lease: ms(400), election_min: ms(200) },
         round_trip: Duration::ZERO,

@@ -1,20 +1,23 @@
 use super::super::backoff;
 use super::Action::{Challenge, Resign, TransferTo};
 use super::*;
+use crate::raft::stance::StuckReason;
 use crate::transport::links::ProbeReport;
 
 #[test]
 fn leader_is_stuck_for_its_own_stall_whatever_the_others_report() {
     let links = Links::default();
-    let stuck_at =
-        |id, reports: &[Report]| Failover::default().step(Event::Tick, &view(&links, 3, id, reports), None).stuck_at;
+    let stuck =
+        |id, reports: &[Report]| Failover::default().step(Event::Tick, &view(&links, 3, id, reports), None).stuck;
     for others in [&[][..], &[Missing(2), Missing(3)], &[Cut(2, 3)], &[Disk(2, 9_000)], &[Log(2, 9_000)]] {
-        for (stall, expected) in [(0, None), (1_000, None), (1_100, Some(9))] {
+        for (stall, expected) in [(0, None), (1_000, None), (1_100, Some(StuckReason::NoCommit { last_index: 9 }))] {
             let reports = [&[Log(1, stall)], others].concat();
-            assert_eq!(stuck_at(1, &reports), expected, "{reports:?}");
+            assert_eq!(stuck(1, &reports), expected, "{reports:?}");
         }
     }
-    assert_eq!(stuck_at(2, &[Log(2, 9_000)]), None);
+    assert_eq!(stuck(2, &[Log(2, 9_000)]), None);
+    let alone = View { has_lost_quorum: true, led_term: None, ..view(&links, 3, 1, &[Log(1, 9_000)]) };
+    assert_eq!(Failover::default().step(Event::Tick, &alone, None).stuck, Some(StuckReason::NoQuorum));
 }
 
 #[test]
