@@ -144,6 +144,8 @@ struct DiskState {
     slowdown_factor: u32,
     /// Added to the latency of every sync.
     extra_latency: Duration,
+    /// Added to the latency of the next sync only.
+    spike: Duration,
     space: DiskSpace,
     /// While set, syncs do not complete.
     is_paused: bool,
@@ -178,6 +180,7 @@ impl SimDisk {
             unsynced_rows: Vec::new(),
             slowdown_factor: 1,
             extra_latency: Duration::ZERO,
+            spike: Duration::ZERO,
             space: DiskSpace::Free,
             is_paused: false,
             is_failing: false,
@@ -215,6 +218,10 @@ impl SimDisk {
 
     pub(super) fn set_extra_latency(&self, latency: Duration) {
         self.lock_state().extra_latency = latency;
+    }
+
+    pub(super) fn delay_next_sync(&self, delay: Duration) {
+        self.lock_state().spike = delay;
     }
 
     /// Syncs of a full disk succeed until `use_up_preallocated_space` is called.
@@ -433,7 +440,8 @@ impl Wal for SimDisk {
             let (shortest, longest) = inner.options.sync_latency;
             let latency = inner.random.random_range(shortest.as_micros()..=longest.as_micros());
             let latency = Duration::from_micros(u64::try_from(latency).unwrap_or(0)) * inner.slowdown_factor;
-            (latency + inner.extra_latency, inner.unsynced_records.len(), inner.crash_generation)
+            let latency = latency + inner.extra_latency + std::mem::take(&mut inner.spike);
+            (latency, inner.unsynced_records.len(), inner.crash_generation)
         };
         let disk = self.clone();
         runtime::spawn(async move {

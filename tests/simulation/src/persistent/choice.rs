@@ -17,6 +17,7 @@ const SERVICE_SALT: u64 = 0x7065_7273_6973_7473;
 const COMPOUND_SALT: u64 = 0x636f_6d70_6f75_6e64;
 const QUESTION_SALT: u64 = 0x7175_6573_7469_6f6e;
 const MAJORITY_SALT: u64 = 0x6d61_6a6f_7269_7479;
+const STORAGE_SALT: u64 = 0x7374_6f72_6167_6573;
 /// The length of a series of faults. Delays that double with each fault show from the fifth.
 const SERIES_ROUNDS: RangeInclusive<u64> = 5..=6;
 
@@ -52,6 +53,10 @@ const CANDIDATES: [(SimFault, TargetRole, u32); 27] = [
     (SimFault::VerySlowDisk, TargetRole::Follower, 3),
 ];
 
+/// Slow disks with spikes under all nodes. This has its own scenario, and combines with no other fault.
+const SLOW_STORAGE: PersistentFault =
+    PersistentFault::Only(InjectedFault { fault: SimFault::VerySlowDisk, role: TargetRole::Cluster });
+
 /// Selects the fault that is left in place after recovery.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PersistentFault {
@@ -70,6 +75,8 @@ pub enum PersistentFault {
 pub(super) enum Check {
     /// The service and the reports of all healthy nodes.
     Service,
+    /// That slow disks under all nodes do no more harm than in plain Raft.
+    SlowStorage,
     /// Only that a healthy majority grants. The scenario draws its own faults for each round.
     Majority { rounds: u64 },
     /// That a yes is true.
@@ -88,10 +95,21 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Returns the scenario that checks the service, which half of the seeds have.
+    /// Returns the scenario that checks the service, which half of the seeds have. A fifth of the others have slow
+    /// storage instead.
     pub(crate) fn for_service(options: &SimOptions, voters: usize) -> Option<Self> {
         let mut random = StdRng::seed_from_u64(options.seed ^ SERVICE_SALT);
         let is_drawn = random.random_ratio(1, 2) && options.only_fault.is_none();
+        let is_free = !is_drawn && options.only_fault.is_none() && options.backlog.is_none();
+        let is_allowed = is_free && !options.excluded_faults.contains(&SimFault::VerySlowDisk);
+        let has_slow_storage = match options.persistent_fault {
+            Some(forced) => forced == SLOW_STORAGE,
+            None => is_allowed && StdRng::seed_from_u64(options.seed ^ STORAGE_SALT).random_ratio(1, 5),
+        };
+        if has_slow_storage && voters >= 3 {
+            let (check, backlog) = (Check::SlowStorage, Backlog::None);
+            return Some(Self { faults: Vec::new(), backlog, check, lacks_memory: false, random });
+        }
         let plan = Self::draw(options, voters, Question::None, is_drawn, random);
         (!plan.faults.is_empty() || options.backlog.is_some_and(|_| plan.has_backlog())).then_some(plan)
     }
@@ -135,7 +153,7 @@ impl Plan {
         let second = second.filter(|second| has_second && is_allowed(*second));
         let default = if has_fault { PersistentFault::Any } else { PersistentFault::None };
         let (first, second) = match options.persistent_fault.unwrap_or(default) {
-            PersistentFault::None => (None, None),
+            PersistentFault::None | SLOW_STORAGE => (None, None),
             PersistentFault::Any => (first, second),
             PersistentFault::Only(first) => (Some(first), None),
             PersistentFault::Both(first, second) => (Some(first), Some(second)),
@@ -168,16 +186,20 @@ impl FromStr for PersistentFault {
     fn from_str(name: &str) -> Result<Self, String> {
         if let Some((first, second)) = name.split_once(',') {
             return match (first.parse()?, second.parse()?) {
-                (Self::Only(first), Self::Only(second)) if second.role == TargetRole::Follower => {
+                (Self::Only(first), Self::Only(second))
+                    if second.role == TargetRole::Follower && Self::Only(first) != SLOW_STORAGE =>
+                {
                     Ok(Self::Both(first, second))
                 }
                 _ => Err(format!("{name:?} is not a fault followed by a fault on a follower")),
             };
         }
         let faults = CANDIDATES.map(|(fault, role, _)| Self::Only(InjectedFault { fault, role }));
-        let found = [Self::None, Self::Any].into_iter().chain(faults).find(|choice| choice.to_string() == name);
-        let known = || faults.map(|fault| fault.to_string()).join(", ");
-        found.ok_or_else(|| format!("unknown persistent fault {name:?}: use one of none, any, {}", known()))
+        let known = || [Self::None, Self::Any, SLOW_STORAGE].into_iter().chain(faults);
+        known().find(|choice| choice.to_string() == name).ok_or_else(|| {
+            let names: Vec<_> = known().map(|choice| choice.to_string()).collect();
+            format!("unknown persistent fault {name:?}: use one of {}", names.join(", "))
+        })
     }
 }
 

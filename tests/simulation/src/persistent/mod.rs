@@ -1,7 +1,8 @@
 //! After recovery, leaves faults in place on an otherwise healthy cluster.
 //!
 //! Random faults end after a few seconds, so a cluster that merely waits for their end passes. Here it must serve during
-//! the faults ([`service`], [`majority`]), and an operator's checks must be true ([`questions`]). All are part of C13.
+//! the faults ([`service`], [`slow_storage`], [`majority`]), and an operator's checks must be true ([`questions`]). All
+//! are part of C13.
 
 mod backlog;
 mod choice;
@@ -11,6 +12,7 @@ mod plain_raft;
 mod probe;
 mod questions;
 mod service;
+mod slow_storage;
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -62,7 +64,7 @@ impl SimRun<'_> {
             self.env.sim.crash(revocation_probe::HOST_NAME);
         }
         let host = match plan.check {
-            Check::Service => HOST_NAME,
+            Check::Service | Check::SlowStorage => HOST_NAME,
             Check::Majority { .. } => MAJORITY_HOST_NAME,
             Check::Answer(_) => QUESTION_HOST_NAME,
         };
@@ -93,6 +95,7 @@ impl PersistentFaultRun<'_, '_> {
             let scenario = self.inject(leader)?;
             match self.plan.check {
                 Check::Service => self.check_during_fault(&scenario)?,
+                Check::SlowStorage => self.check_slow_storage(&scenario)?,
                 Check::Majority { rounds } => self.check_majority(leader, rounds, scenario.transfer_ms)?,
                 Check::Answer(question) => {
                     let is_idle = !self.idle.is_cancelled();
@@ -151,7 +154,10 @@ impl PersistentFaultRun<'_, '_> {
             QUESTION_HOST_NAME => u64::from(u32::MAX),
             _ => u64::MAX / 2,
         };
-        let options = env.client_options(&mut self.random);
+        let mut options = env.client_options(&mut self.random);
+        if matches!(self.plan.check, Check::SlowStorage) {
+            options.call_timeout = slow_storage::CALL_TIMEOUT;
+        }
         for (worker, &node) in (FIRST_WORKER..).zip(env.nodes.keys()) {
             let recorder = Arc::new(WireRecorder::new(worker));
             env.wire_recorders.push(Arc::clone(&recorder));
@@ -181,6 +187,14 @@ impl PersistentFaultRun<'_, '_> {
     fn start_load(&self) {
         self.idle.cancel();
         self.run.env.nodes.values().for_each(|node| node.disk.use_up_preallocated_space());
+    }
+
+    /// Call this before each step, because a node that restarts has its own rules again.
+    fn apply_plain_raft_option(&self, scenario: &Scenario) {
+        if self.run.env.options.is_plain_raft {
+            let nodes = scenario.voters.iter().filter_map(|id| self.run.env.monitor.node(*id));
+            nodes.for_each(|node| node.use_plain_raft());
+        }
     }
 
     fn run_steps(&mut self, count: u64) -> Result<()> {

@@ -33,10 +33,7 @@ impl PersistentFaultRun<'_, '_> {
         let (mut loaded_at, mut leaders, mut successors) = (None, vec![scenario.leader], vec![scenario.leader]);
         let (start_step, mut longest_wait) = (self.run.step, Duration::ZERO);
         let problem = loop {
-            if self.run.env.options.is_plain_raft {
-                // A node that restarts has its own rules again.
-                scenario.voters.iter().filter_map(|id| monitor.node(*id)).for_each(|node| node.use_plain_raft());
-            }
+            self.apply_plain_raft_option(scenario);
             self.run.step()?;
             let earlier = std::mem::replace(&mut leaders, monitor.leaders());
             successors.extend(leaders.iter().filter(|id| !earlier.contains(id)));

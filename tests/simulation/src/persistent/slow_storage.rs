@@ -1,0 +1,91 @@
+//! Checks that slow storage under all nodes causes no election, and no longer outage than in plain Raft.
+//!
+//! No majority is healthy here, so no absolute limit applies. A new leader would have the same slow disk as the old one,
+//! and its election takes many syncs. Leaving the leader alone, as plain Raft does, is therefore the best possible.
+
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use anyhow::Result;
+use leasehold_testkit::clock::Moment;
+use rand::Rng;
+
+use super::PersistentFaultRun;
+use super::expectations::Scenario;
+use super::plain_raft::ServiceGap;
+use crate::SimFault;
+
+/// The usual sync of all disks. A call may wait for three of them, which must fit into a node's limit of 5 s.
+const SYNC_MS: Range<u64> = 1_000..1_600;
+/// A spike is a single sync that outlasts every limit for a stall, except the one for an exit.
+const SPIKE_MS: Range<u64> = 5_500..9_000;
+const SPIKES: RangeInclusive<u64> = 1..=3;
+/// Shorter than a spike, so that they often overlap.
+const STEPS_BEFORE_SPIKE: Range<u64> = 1_000..5_000;
+/// The number of grants after the last spike that show that the cluster serves.
+const GRANTS_AFTERWARD: usize = 2;
+/// Long enough for several elections on these disks.
+const GAP_MAX: Duration = Duration::from_secs(60);
+/// An acquire must not time out merely because it waits for several syncs.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+
+impl PersistentFaultRun<'_, '_> {
+    /// Runs until the cluster has granted locks after the last spike.
+    pub(super) fn check_slow_storage(&mut self, scenario: &Scenario) -> Result<()> {
+        let (monitor, start_step) = (self.run.env.monitor.clone(), self.run.step);
+        let sync = Duration::from_millis(self.random.random_range(SYNC_MS));
+        for &node in &scenario.voters {
+            self.inject_fault(SimFault::VerySlowDisk, node);
+            self.run.env.with_disk(node, |disk| disk.set_extra_latency(sync));
+        }
+        self.start_load();
+        let spikes = self.draw_spikes(scenario);
+        monitor.log(format_args!("slow storage: {sync:?} per sync, spikes {spikes:?}, {scenario:?}"));
+        // A spike begins with the next sync, which may follow the one that is running, and a second without any.
+        let calm_step = spikes.iter().map(|(step, _, spike)| step + (sync + *spike).as_millis() as u64 + 1_000).max();
+
+        let (mut grants, mut grants_afterward) = (self.grant_count(), 0);
+        let (mut granted_at, mut longest_gap, mut has_lost_leader) = (Moment::now(), Duration::ZERO, false);
+        while grants_afterward < GRANTS_AFTERWARD && longest_gap <= GAP_MAX {
+            self.apply_plain_raft_option(scenario);
+            for (_, node, spike) in spikes.iter().filter(|(step, ..)| *step == self.run.step) {
+                self.run.env.with_disk(*node, |disk| disk.delay_next_sync(*spike - sync));
+            }
+            self.run.step()?;
+            longest_gap = longest_gap.max(granted_at.elapsed());
+            has_lost_leader |= monitor.leaders() != [scenario.leader];
+            if std::mem::replace(&mut grants, self.grant_count()) != grants {
+                granted_at = Moment::now();
+                grants_afterward += usize::from(Some(self.run.step) >= calm_step);
+            }
+        }
+        self.run.service_gap = Some(ServiceGap {
+            start_step,
+            longest_wait_ms: u64::try_from(longest_gap.as_millis())?,
+            has_resumed: longest_gap <= GAP_MAX,
+            unexpected_leader_changes: monitor.count_terms_after(scenario.term).max(has_lost_leader.into()),
+            rules_cost_ms_max: scenario.rules_cost_ms_max(),
+        });
+        monitor.record_cases("slow storage/scenarios", 1);
+        let on_leader = spikes.iter().filter(|(_, node, _)| *node == scenario.leader).count();
+        monitor.record_cases("slow storage/spikes on the leader", on_leader as u64);
+        monitor.record_cases("slow storage/spikes on a follower", (spikes.len() - on_leader) as u64);
+        Ok(())
+    }
+
+    /// Returns the step, the node and the duration of each spike. At least half of them are on the leader.
+    fn draw_spikes(&mut self, scenario: &Scenario) -> Vec<(u64, u64, Duration)> {
+        let (count, mut step) = (self.random.random_range(SPIKES), self.run.step);
+        let draw = |_| {
+            step += self.random.random_range(STEPS_BEFORE_SPIKE);
+            let any = scenario.voters[self.random.random_range(0..scenario.voters.len())];
+            let node = if self.random.random() { scenario.leader } else { any };
+            (step, node, Duration::from_millis(self.random.random_range(SPIKE_MS)))
+        };
+        (0..count).map(draw).collect()
+    }
+
+    fn grant_count(&self) -> usize {
+        self.probes.values().map(|probe| probe.measurements.lock().latencies.len()).sum()
+    }
+}
