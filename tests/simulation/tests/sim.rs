@@ -352,6 +352,14 @@ fn followers_behind_a_wrong_mtu_do_not_help_to_replace_a_healthy_leader() {
     assert_eq!(cases["persistent fault cases/leader-changes"], 0, "{cases}");
 }
 
+/// Takes longer than 5 s: runs a short simulation.
+#[test]
+fn spike_on_slow_storage_does_not_replace_the_leader() {
+    let scenario = "--voters 3 --round-trip 0 --persistent very-slow-disk:cluster --ask none --once";
+    let cases = passing_cases(&format!("--seed 1 {scenario} {NO_RANDOM_FAULTS}")).unwrap();
+    assert!(cases["slow storage/spikes on the leader"].as_u64() > Some(0), "{cases}");
+}
+
 /// Runs only rounds of these faults, on three nodes at one site.
 fn majority_cases(seed: u64, rounds: u64, without: &str) -> Result<Value> {
     let only_rounds =

@@ -7,7 +7,7 @@
 //! | 1.5 s, or 5 s on a slow disk | Health does not count on the node | A rejected stop or removal |
 //! | 1.5 s, and twice the previous sync | The node abstains from pre-votes | A later election |
 //! | 5 s | The node is not ready, and a follower's clients move | Reconnections |
-//! | 5 s | A leader resigns | An election |
+//! | 5 s, and 16 syncs of the other voters | A leader resigns | An election |
 //! | 60 s in which the others could serve | The node exits | A restart |
 //!
 //! A node syncs at least once per second even while the cluster is idle, so both of its figures are always current.
@@ -16,6 +16,9 @@ use std::time::Duration;
 
 use super::limits::Limits;
 use crate::raft::progress::Progress;
+
+/// An election takes 13 to 15 syncs until the first grant, counting those that the voters have already started.
+const SYNCS_PER_ELECTION: u32 = 16;
 
 /// What a node has reported about its disk.
 #[derive(Debug, Clone, Copy)]
@@ -72,6 +75,15 @@ impl Disk {
 
     pub(super) fn lasting_stall(limits: Limits) -> Duration {
         limits.sustained
+    }
+
+    /// Returns whether an election on this disk would take no longer than the leader's sync has already been running.
+    ///
+    /// If throttled storage under all nodes takes 2 s per sync, one sync of 6 s on the leader delays nothing, because its
+    /// followers are a quorum. An election would stop all grants for half a minute, and end in a leader with the same
+    /// storage. On healthy disks an election is nearly free, and this holds long before the leader's 5 s have passed.
+    pub(super) fn is_clearly_faster_than(self, leader: Self) -> bool {
+        self.longest_sync() * SYNCS_PER_ELECTION <= leader.stall
     }
 
     /// Returns whether the disk may be the reason why this leader is being replaced. The followers do that after 1.5 s,

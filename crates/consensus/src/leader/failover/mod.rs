@@ -19,8 +19,8 @@
 //! 7. A node with a hung disk abstains. For 3 s, a voter rejects a candidate that it cannot reach, if it could elect
 //!    another ([`election`]).
 //! 8. **A leader that still commits** resigns if its disk hangs for 5 s, or a majority cannot reach it for 1.5 s,
-//!    provided that the others can serve ([`tenure`]). A node whose disk hangs for 60 s in which the others could serve
-//!    exits ([`decision`]).
+//!    provided that the others can serve and, in the first case, have clearly faster disks ([`tenure`]). A node whose
+//!    disk hangs for 60 s in which the others could serve exits, however slow they are ([`decision`]).
 //! 9. A node that lost its leadership while it was impaired gets no transfer for 10 s, doubling ([`backoff`]).
 //!    Priorities act only by transfer, so they never delay an election.
 //! 10. [`super::assessment`] turns the same reports into problems per voter, for `cluster health`, `can-stop`, `remove`

@@ -65,6 +65,7 @@ impl Tenure {
     ///   challenge it, and get the time for that first. Those before 0.5.0 cannot.
     ///
     /// It resigns only if the others can serve. Otherwise a cluster that still commits would be left without a leader.
+    /// Over its disk, it resigns only if theirs are clearly faster, because its clients are still being served.
     fn resign(&mut self, view: &View<'_>, led_for: Duration) -> Option<Action> {
         if !view.is_unreachable() {
             self.reachable_at = view.now;
@@ -72,7 +73,9 @@ impl Tenure {
         let has_hung_disk = led_for.min(view.own.disk_stall) >= Disk::lasting_stall(view.limits);
         let unreachable_for = led_for.min(view.now.saturating_sub(self.reachable_at));
         let is_unreachable = unreachable_for >= view.limits.unreachable_leader();
-        ((has_hung_disk || is_unreachable) && view.can_others_serve()).then_some(Action::Resign)
+        let must_resign = has_hung_disk && view.can_others_serve_on(|disk| disk.is_clearly_faster_than(view.disk()))
+            || is_unreachable && view.can_others_serve();
+        must_resign.then_some(Action::Resign)
     }
 
     /// Transfers to the voter with the highest priority, once that has been healthy for a while. The delay grows with

@@ -76,9 +76,16 @@ impl View<'_> {
     /// Returns whether the other voters could serve without this node: a quorum of them stores entries, has the whole
     /// log, and is fully connected. A wrong no leaves the cluster as it is, so missing reports mean no.
     pub(super) fn can_others_serve(&self) -> bool {
+        self.can_others_serve_on(|_| true)
+    }
+
+    /// Like [`Self::can_others_serve`], but counts only the voters with a suitable disk. That of a build before 0.3.0 is
+    /// unknown, and counts.
+    pub(super) fn can_others_serve_on(&self, is_suitable: impl Fn(Disk) -> bool) -> bool {
         invariant!(!self.peers.contains_key(&self.id), "a node is not among its own peers");
         let others = Voters::assess(self.voter_sets.clone(), self.peers.clone(), self.catch_up_index, self.limits);
-        others.spare(|_, voter| voter.can_commit()).is_some()
+        let has_suitable_disk = |report: &Progress| is_suitable(Disk::of(report, self.limits));
+        others.spare(|_, voter| voter.can_commit() && voter.report.as_ref().is_none_or(has_suitable_disk)).is_some()
     }
 
     /// Returns how long the next sync of each responding voter will probably take. An election waits for that (M70).

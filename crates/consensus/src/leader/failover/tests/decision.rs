@@ -23,7 +23,7 @@ fn node_with_hung_disk_exits_once_others_have_formed_quorum_for_a_minute() {
         (&[], 1, false),
         (&[Disk(2, 99_000), Disk(3, 2_000)], 999, false),
         (&[Disk(2, 99_000), Missing(3)], 999, false),
-        (&[Disk(2, 99_000)], 599, false),
+        (&[Disk(2, 99_000), LastSync(1, 4_000), LastSync(3, 4_000)], 599, false),
         (&[Disk(2, 99_000)], 1, true),
     ];
     for (reports, ticks, exits) in phases {

@@ -42,6 +42,11 @@ fn leader_resigns_only_if_the_others_can_serve() {
     let table: &[(&str, u64, &[Report], bool)] = &[
         ("hung disk", 3, &[Disk(1, 5_000)], true),
         ("disk pause", 3, &[Disk(1, 4_900)], false),
+        ("a spike on slow storage", 3, &[Disk(1, 6_500), LastSync(2, 2_000), LastSync(3, 2_000)], false),
+        ("a hung disk on slow storage", 3, &[Disk(1, 32_000), LastSync(2, 2_000), LastSync(3, 2_000)], true),
+        ("a needed follower is slow", 3, &[Disk(1, 9_000), Disk(2, 600)], false),
+        ("enough followers are fast", 5, &[Disk(1, 9_000), LastSync(2, 2_000)], true),
+        ("out of reach on slow storage", 3, &[Cut(2, 1), Cut(3, 1), LastSync(2, 2_000), LastSync(3, 2_000)], true),
         ("a majority cannot reach it, nor each other", 3, &[Cut(2, 1), Cut(3, 1), Cut(2, 3)], false),
         ("a follower's disk hangs", 3, &[Disk(2, 9_000)], false),
         ("two disks hang", 3, &[Disk(1, 9_000), Disk(2, 9_000)], false),
