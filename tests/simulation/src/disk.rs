@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use leasehold_client::CancellationToken;
 use leasehold_consensus::runtime;
 use leasehold_consensus::storage::{
     Backend, MarkerStorage, Storage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState,
@@ -146,6 +147,8 @@ struct DiskState {
     extra_latency: Duration,
     /// Added to the latency of the next sync only.
     spike: Duration,
+    /// Ends the latency of the sync that is running.
+    latency_end: CancellationToken,
     space: DiskSpace,
     /// While set, syncs do not complete.
     is_paused: bool,
@@ -181,6 +184,7 @@ impl SimDisk {
             slowdown_factor: 1,
             extra_latency: Duration::ZERO,
             spike: Duration::ZERO,
+            latency_end: CancellationToken::new(),
             space: DiskSpace::Free,
             is_paused: false,
             is_failing: false,
@@ -218,6 +222,11 @@ impl SimDisk {
 
     pub(super) fn set_extra_latency(&self, latency: Duration) {
         self.lock_state().extra_latency = latency;
+    }
+
+    /// Lets the running sync complete now, unless the disk is paused.
+    pub(super) fn hurry_running_sync(&self) {
+        std::mem::take(&mut self.lock_state().latency_end).cancel();
     }
 
     pub(super) fn delay_next_sync(&self, delay: Duration) {
@@ -443,9 +452,9 @@ impl Wal for SimDisk {
             let latency = latency + inner.extra_latency + std::mem::take(&mut inner.spike);
             (latency, inner.unsynced_records.len(), inner.crash_generation)
         };
-        let disk = self.clone();
+        let (disk, latency_end) = (self.clone(), self.lock_state().latency_end.clone());
         runtime::spawn(async move {
-            tokio::time::sleep(latency).await;
+            latency_end.run_until_cancelled(tokio::time::sleep(latency)).await;
             while disk.lock_state().is_paused {
                 tokio::time::sleep(PAUSE_POLL_INTERVAL).await;
             }

@@ -325,11 +325,11 @@ fn distant_node_does_not_count_its_own_very_slow_disk() {
 /// Until two followers have their snapshots, every commit waits for a very slow disk. Seed 80702 draws this scenario.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
-fn degraded_cluster_that_needs_a_very_slow_disk_grants_once_a_follower_has_caught_up() {
+fn degraded_cluster_that_needs_a_very_slow_disk_grants_once_that_is_repaired() {
     let scenario = "--voters 5 --round-trip 0 --persistent very-slow-disk:follower --backlog snapshot --ask health";
     let cases = passing_cases(&format!("--seed 4 --steps 100 --rounds 0 {scenario} --once")).unwrap();
     assert_eq!(cases["checked answers/with lagging followers"], 1, "{cases}");
-    assert_eq!(cases["answers/health yes"], 1, "{cases}");
+    assert_eq!(cases["answers/repaired disks"], 1, "{cases}");
 }
 
 #[test]

@@ -126,16 +126,9 @@ impl Scenario {
         Duration::from_millis(outages.min(COMPOUND_OUTAGE_MS_MAX) + syncs_ms + transfer_ms)
     }
 
-    /// Returns whether the nodes without a fault of their own are a majority.
+    /// Returns whether the nodes that neither lag nor have a fault of their own are a majority.
     pub(super) fn has_sound_quorum(&self) -> bool {
-        self.is_quorum(|id| !self.is_faulty(id))
-    }
-
-    /// Returns whether a majority can commit without the lagging followers, if very slow disks count as working.
-    pub(super) fn commits_with_very_slow_disks(&self) -> bool {
-        let is_only_slow =
-            |id| self.faults.iter().all(|placed| placed.node != id || placed.injected.fault == SimFault::VerySlowDisk);
-        self.is_quorum(|id| !self.lagging.contains(&id) && (!self.is_faulty(id) || is_only_slow(id)))
+        self.is_quorum(|id| !self.is_faulty(id) && !self.lagging.contains(&id))
     }
 
     /// Returns whether the node itself has a fault, as opposed to one of its links or all nodes.
@@ -157,7 +150,7 @@ impl Scenario {
     }
 
     fn needs_lagging_node(&self) -> bool {
-        !self.lagging.is_empty() && !self.is_quorum(|id| !self.is_faulty(id) && !self.lagging.contains(&id))
+        !self.lagging.is_empty() && !self.has_sound_quorum()
     }
 
     fn is_compound(&self) -> bool {

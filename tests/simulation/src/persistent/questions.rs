@@ -137,13 +137,28 @@ impl PersistentFaultRun<'_, '_> {
         };
         let report = HealthReport::from_status(&status);
         let text = format!("node {} reports {report:?}", status.node_id);
-        // A cluster that needs a sick node is rightly called degraded for as long as that node still works.
-        let is_yes = report.exit == Exit::Ok || (report.exit != Exit::Unavailable && scenario.has_sound_quorum());
+        let is_yes = report.exit != Exit::Unavailable;
         self.record_answer(Question::Health, if is_yes { "yes" } else { "no" }, &text);
         // The worst case is that the nodes without a problem fail.
         nodes.sort_by_key(|id| scenario.is_faulty(*id) || scenario.lagging.contains(id));
         nodes.truncate(status.failures_tolerated.unwrap_or(0) as usize);
+        if is_yes && report.exit != Exit::Ok && nodes.is_empty() && !scenario.has_sound_quorum() {
+            self.repair_disks_that_still_commit();
+        }
         Ok(is_yes.then_some(Yes { text, dispensable_nodes: nodes }))
+    }
+
+    /// `degraded` promises that a majority stores entries, not how fast or for how much longer. If that majority needs a
+    /// very slow or full disk, the operator therefore repairs such disks, and the usual limit applies afterward.
+    ///
+    /// Nothing else is repaired. A `degraded` that counts on a node that is down, hangs or lags is still caught.
+    fn repair_disks_that_still_commit(&mut self) {
+        let still_commits = |fault| matches!(fault, SimFault::VerySlowDisk | SimFault::FullDisk);
+        for active in self.run.active_faults.iter().filter(|active| still_commits(active.fault)) {
+            self.run.env.nodes[&active.node].disk.hurry_running_sync();
+            self.run.env.monitor.record_cases("answers/repaired disks", 1);
+        }
+        self.run.end_faults(|active, _| still_commits(active.fault));
     }
 
     /// Returns the text of an approval.
@@ -226,11 +241,7 @@ impl PersistentFaultRun<'_, '_> {
         self.start_load();
         self.probes.values().for_each(|probe| probe.measurements.lock().latencies.clear());
         let (stopped_at, latency_max) = (Moment::now(), scenario.expectations().latency_max);
-        // A full or very slow disk still commits. A cluster that needs it until a follower has caught up is therefore
-        // degraded rather than unavailable, but grants in time only after that transfer.
-        let relies_on_bad_disk =
-            dispensable_nodes.is_empty() && (scenario.commits_with_very_slow_disks() || text.contains("is full"));
-        let limit = scenario.outage_max_after_yes(question != Question::Health || relies_on_bad_disk) + latency_max;
+        let limit = scenario.outage_max_after_yes(question != Question::Health) + latency_max;
         loop {
             self.run.step()?;
             let streaks = self.probes.values().map(|probe| probe.measurements.lock().timely_grants(latency_max));
