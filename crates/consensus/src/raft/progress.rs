@@ -37,6 +37,8 @@ pub(crate) struct Progress {
     pub(crate) lacks_descriptors: bool,
     /// Whether its disk has no room for another log segment and snapshot.
     pub(crate) lacks_disk_space: bool,
+    /// Whether it has no memory for more locks.
+    pub(crate) lacks_memory: bool,
     /// Whether it has begun to shut down. It may serve for a few more seconds, while its Redis clients move.
     pub(crate) is_stopping: bool,
 }
@@ -82,6 +84,7 @@ impl From<pb::Progress> for Progress {
             lacks_cpu: message.lacks_cpu,
             lacks_disk_space: message.lacks_disk_space,
             lacks_descriptors: message.lacks_descriptors,
+            lacks_memory: message.lacks_memory,
             is_stopping: message.is_stopping,
         }
     }
@@ -105,6 +108,7 @@ impl From<Progress> for pb::Progress {
             lacks_cpu: progress.lacks_cpu,
             lacks_disk_space: progress.lacks_disk_space,
             lacks_descriptors: progress.lacks_descriptors,
+            lacks_memory: progress.lacks_memory,
             is_stopping: progress.is_stopping,
         }
     }

@@ -160,6 +160,8 @@ pub struct Progress {
     pub lacks_disk_space: bool,
     #[prost(uint32, tag = "15")]
     pub step_down_delay_ms: u32,
+    #[prost(bool, tag = "16")]
+    pub lacks_memory: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EchoRequest {

@@ -119,6 +119,7 @@ impl StallMonitor {
             lacks_disk_space: self.lacks_disk_space.load(Ordering::Relaxed),
             lacks_cpu: timers.lacks_cpu,
             lacks_descriptors: timers.descriptors.stall >= limits.descriptor_shortage(),
+            lacks_memory: leadership.network.memory_status.is_full(),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
         }
     }
