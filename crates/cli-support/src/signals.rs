@@ -74,7 +74,8 @@ impl Signals {
 
     /// Listens for the signals after which a full-screen program must restore the terminal or redraw it.
     pub fn for_screen() -> Result<Self, Failure> {
-        Self::register(&[&TERMINATION_SIGNALS[..], &[Signal::TSTP, Signal::CONT, Signal::WINCH]].concat())
+        let fatal = [Signal::USR1, Signal::USR2, Signal::ALARM, Signal::ABORT];
+        Self::register(&[&TERMINATION_SIGNALS[..], &fatal, &[Signal::TSTP, Signal::CONT, Signal::WINCH]].concat())
     }
 
     fn register(signals: &[Signal]) -> Result<Self, Failure> {

@@ -31,8 +31,7 @@ pub(super) async fn run<F: Future<Output = Snapshot>>(
     }));
     let (clock, mut signals) = (Clock::system(), Signals::for_screen()?);
     let mut fetched_at = clock.now();
-    let screen = Screen::enter();
-    let mut quit_key = screen.watch_quit_key();
+    let mut screen = Screen::enter();
     let mut has_resumed = false;
     loop {
         let outdated_by = Some(clock.now().since(fetched_at)).filter(|age| *age >= OUTDATED_AFTER);
@@ -40,19 +39,18 @@ pub(super) async fn run<F: Future<Output = Snapshot>>(
             return Ok(Exit::Ok);
         }
         tokio::select! {
-            Some(()) = quit_key.recv() => return Ok(Exit::Ok),
+            () = screen.wait_for_quit_key() => return Ok(Exit::Ok),
             signal = signals.next() => match signal {
                 Signal::WINCH => {}
                 Signal::TSTP => {
                     screen.restore();
                     // The handler has replaced the default action. A process can always signal itself.
                     let _stopped = kill_process(getpid(), Signal::STOP);
-                    screen.take_over();
                     has_resumed = true;
                 }
                 Signal::CONT if has_resumed => has_resumed = false,
-                // After a STOP from elsewhere, the shell has reset the terminal.
-                Signal::CONT => screen.take_over(),
+                // After a STOP from elsewhere, the shell may have reset the terminal.
+                Signal::CONT => screen.restore(),
                 signal => {
                     drop(screen);
                     return Ok(terminate_with_signal(signal));

@@ -121,20 +121,33 @@ fn top_respects_no_color_and_restores_terminal_however_it_ends() {
         terminal.type_keys("\x04");
         terminal.expect("ready> ");
     };
-    for (keys, status) in [("q", "status-0"), ("\x03", "status-130"), ("", "status-143")] {
+    let start = |terminal: &mut Terminal| {
         terminal.type_keys(&format!("sh -c 'echo $$ >\"$0\"; exec leasehold top' '{}'\n", pid_file.display()));
+        expect_running(terminal);
+        Pid::from_raw(std::fs::read_to_string(&pid_file).unwrap().trim().parse().unwrap()).unwrap()
+    };
+    let suspend = |terminal: &mut Terminal| {
+        terminal.type_keys("\x1a");
+        expect_restored(terminal, "status-1");
+    };
+    for (keys, status) in [("q", "status-0"), ("\x03", "status-130")] {
+        start(&mut terminal);
+        suspend(&mut terminal);
+        terminal.type_keys("fg\n");
         expect_running(&terminal);
-        if keys == "q" {
-            terminal.type_keys("\x1a");
-            expect_restored(&mut terminal, "status-1");
-            terminal.type_keys("fg\n");
-            expect_running(&terminal);
-        }
-        if keys.is_empty() {
-            let pid = std::fs::read_to_string(&pid_file).unwrap().trim().parse().unwrap();
-            kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
-        }
         terminal.type_keys(keys);
         expect_restored(&mut terminal, status);
     }
+    for (signal, status) in [(Signal::TERM, "status-143"), (Signal::ALARM, "status-142")] {
+        kill_process(start(&mut terminal), signal).unwrap();
+        expect_restored(&mut terminal, status);
+    }
+
+    // This is how `kill %1` ends a suspended job, which must then exit in the background.
+    let pid = start(&mut terminal);
+    suspend(&mut terminal);
+    kill_process(pid, Signal::TERM).unwrap();
+    terminal.type_keys(&format!("bg; wait {}; echo status-$?\n", pid.as_raw_nonzero()));
+    terminal.expect("status-143");
+    assert!(terminal.is_in_line_mode());
 }
