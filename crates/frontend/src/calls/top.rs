@@ -20,6 +20,8 @@ const DEFAULT_LIMIT: usize = 10;
 const LIMIT_MAX: usize = 100;
 /// The number of locks with waiters that are ranked even without recent calls: those with the longest waits.
 const QUEUES_MAX: usize = 256;
+/// One in this many rows of the contended locks is reserved for the longest waits, because a stuck lock gets few calls.
+const ROWS_PER_LONGEST_WAIT: usize = 5;
 /// How long to wait for the leader's clock. Without it, holder ages are as of the last applied entry.
 const LEADER_CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -61,6 +63,12 @@ impl CallHandler {
             contended.insert(key, *locks.entry(key).or_default());
         }
         let contended = contended.into_iter().map(|lock| self.with_lock_state(top_entry(lock), clock));
+        let by_contention = |lock: &v1::TopEntry| lock.contended.max(lock.waiters.into());
+        let longest_waits = &queues[..queues.len().min(limit / ROWS_PER_LONGEST_WAIT)];
+        let (reserved, others): (Vec<_>, Vec<_>) = contended.partition(|entry| {
+            longest_waits.iter().any(|lock| lock.name == entry.name && *lock.namespace == entry.namespace)
+        });
+        let others = highest(others.into_iter(), by_contention, limit - reserved.len());
         let by_calls = |entry: &v1::TopEntry| entry.calls;
         let busiest = highest(locks.into_iter().map(top_entry), by_calls, limit);
         let namespaces = sum_by_name(&all.sources, |source| (&source.namespace, ""));
@@ -69,7 +77,7 @@ impl CallHandler {
         Ok(v1::TopResponse {
             window_ms: all.window_ms,
             busiest_locks: busiest.into_iter().map(|lock| self.with_lock_state(lock, clock)).collect(),
-            contended_locks: highest(contended, |lock| lock.contended.max(lock.waiters.into()), limit),
+            contended_locks: highest(reserved.into_iter().chain(others), by_contention, limit),
             namespaces: highest(namespaces.into_iter().map(top_entry), by_calls, limit),
             principals: highest(principals.into_iter().map(top_entry), by_calls, limit),
             missing_nodes,

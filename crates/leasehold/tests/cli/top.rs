@@ -4,7 +4,7 @@ use rustix::process::Signal;
 use serde_json::json;
 
 use crate::access::SecuredCluster;
-use crate::support::{Cluster, assert_fails, eventually};
+use crate::support::{BackgroundProcess, Cluster, assert_fails, eventually};
 
 #[test]
 fn top_prints_once_when_piped() {
@@ -17,6 +17,27 @@ fn top_prints_once_when_piped() {
     let piped = cluster.run(["top"]).stdout;
     assert!(piped.contains("invoices") && !piped.contains('\x1b'), "{piped}");
     assert!(!cluster.run(["top", "--namespace", "default"]).expect_success().stdout.contains("invoices"));
+}
+
+#[test]
+fn top_lists_the_longest_wait_among_locks_that_are_more_contended() {
+    let cluster = Cluster::start();
+    let mut waiters = Vec::new();
+    for (names, count) in [(&["payroll"][..], 1), (&["a", "b", "c", "d", "e"][..], 2)] {
+        let acquire = || BackgroundProcess::start(cluster.command(["acquire", "--ttl", "1h"]).args(names));
+        acquire().wait().expect_success();
+        waiters.extend((0..count).map(|_| acquire()));
+        eventually("the requests are queued", || {
+            cluster.run(["get", names[0], "-o", "json"]).json()["waiter_count"] == count
+        });
+    }
+    let top = cluster.run(["top", "--limit", "5", "-o", "json"]).json();
+    let locks = top["contended_locks"].as_array().unwrap();
+    assert!(locks.len() == 5 && locks.iter().any(|lock| lock["name"] == "payroll"), "{top}");
+    for waiter in waiters {
+        waiter.signal(Signal::KILL);
+        waiter.wait();
+    }
 }
 
 #[test]
