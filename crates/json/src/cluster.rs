@@ -19,6 +19,8 @@ pub struct StatusJson<'a> {
     /// Legacy alias for `unavailable_reason`.
     #[serde(rename = "trouble")]
     legacy_unavailable_reason: Option<&'a str>,
+    /// Warnings that do not affect availability, such as clock skew.
+    advice: Option<&'a str>,
     /// The number of additional node failures that the cluster can tolerate. `None` if the cluster is unavailable.
     failures_tolerated: Option<u32>,
     /// During a secret rotation, whether all nodes have the same secret file, so that the next step can begin.
@@ -115,6 +117,7 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
             version: &status.version,
             unavailable_reason: non_empty(&status.trouble),
             legacy_unavailable_reason: non_empty(&status.trouble),
+            advice: non_empty(&status.advice),
             failures_tolerated: status.failures_tolerated,
             secret_rotation: SecretRotation::from_nodes(&status.nodes),
             nodes: status.nodes.iter().map(Into::into).collect(),

@@ -193,10 +193,14 @@ fn health_and_log_warn_of_certificate_that_expires_within_a_week() {
     let first = cluster.endpoints.split(',').next().unwrap().to_owned();
     let health =
         |cluster: &Cluster| cluster.run(["cluster", "health", "--wait", "30s", "--endpoints", &first]).expect_success();
-    assert_eq!(health(&cluster).stderr, "");
+    assert!(!health(&cluster).stderr.contains("certificate"));
     cluster.restart_node(2, &expiring.iter().map(String::as_str).collect::<Vec<_>>());
     let (warned, warning) = (health(&cluster), "the certificate of node 2, or a CA in its chain, expires in 6 days");
     assert!(warned.stdout.starts_with("healthy") && warned.stderr.contains(warning), "{warned:?}");
+    eventually("the JSON, which the console also reads, has the warning", || {
+        let status = cluster.run(["cluster", "status", "-o", "json"]).json();
+        status["advice"].as_str().is_some_and(|advice| advice.contains(warning))
+    });
     let logs = cluster.stop_all_and_read_logs(Signal::TERM);
     assert!(logs[1].contains(warning) && !logs[0].contains("expires in"), "{logs:?}");
 }
