@@ -82,10 +82,10 @@ async fn explain_failure(client: &Client, name: &str, token: u64, error: Error) 
     let Failure { exit, message, .. } = error.into();
     // If this lookup fails, report only the original error.
     let lost = client.check_token(name, Token(token)).await.ok().and_then(|response| response.loss);
-    let (namespace, hint) = (&client.options().namespace, lock_hint(client, name).await);
-    let (name, grant) = (sanitize(name), format!("with token {token} in namespace {namespace:?}"));
+    let namespace = &client.options().namespace;
+    let (shown, grant) = (sanitize(name), format!("with token {token} in namespace {namespace:?}"));
     match lost {
-        Some(loss) => Failure::new(exit, format!("{name} is no longer held {grant}; {}{hint}", loss_text(&loss))),
-        None => Failure::new(exit, format!("{name} {grant}: {message}{hint}")),
+        Some(loss) => Failure::new(exit, format!("{shown} is no longer held {grant}; {}", loss_text(&loss))),
+        None => Failure::new(exit, format!("{shown} {grant}: {message}{}", lock_hint(client, name).await)),
     }
 }

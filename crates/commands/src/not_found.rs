@@ -10,10 +10,12 @@ const PAGES_MAX: usize = 3;
 const NAMES_MAX: usize = 5;
 
 /// Reports that the lock `name` is not held, or not with `token`. `detail` is a suffix such as `: expired`.
+/// If there is one, this namespace has a record of the lock, so the others are not searched.
 pub(super) async fn not_held_text(client: &Client, name: &str, token: Option<u64>, detail: &str) -> String {
     let token = token.map(|token| format!(" with token {token}")).unwrap_or_default();
-    let (namespace, hint) = (&client.options().namespace, lock_hint(client, name).await);
-    format!("{} is not held{token} in namespace {namespace:?}{detail}{hint}", sanitize(name))
+    let namespace = &client.options().namespace;
+    let detail = if detail.is_empty() { &lock_hint(client, name).await } else { detail };
+    format!("{} is not held{token} in namespace {namespace:?}{detail}", sanitize(name))
 }
 
 /// Returns a message suffix that names the other namespaces in which the lock `name` is in use. It may be empty.

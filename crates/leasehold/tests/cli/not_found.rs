@@ -35,6 +35,13 @@ fn empty_result_names_its_namespace_and_readable_namespaces_with_the_lock() {
     }
     let forced = fixture.cluster.run(["force-release", "payroll", "7", "--reason", "stuck"]).expect_success();
     assert!(forced.stderr.contains(r#"in namespaces "billing", "secret""#), "{forced:?}");
+    // A token that was valid in this namespace shows that the namespace is the right one.
+    let ended = fixture.cluster.acquire("payroll").0;
+    fixture.cluster.run(["release", "payroll", &ended]).expect_success();
+    for subcommand in ["check", "release"] {
+        let stderr = fixture.cluster.run([subcommand, "payroll", &ended]).stderr;
+        assert!(stderr.contains("released") && !stderr.contains("billing"), "{subcommand}: {stderr}");
+    }
     for line in ["get payroll -o json", "ls -o json"] {
         assert_eq!(run(line).expect_success().stderr, "", "{line}");
     }
