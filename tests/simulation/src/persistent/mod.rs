@@ -154,10 +154,7 @@ impl PersistentFaultRun<'_, '_> {
             QUESTION_HOST_NAME => u64::from(u32::MAX),
             _ => u64::MAX / 2,
         };
-        let mut options = env.client_options(&mut self.random);
-        if matches!(self.plan.check, Check::SlowStorage) {
-            options.call_timeout = slow_storage::CALL_TIMEOUT;
-        }
+        let options = env.client_options(&mut self.random);
         for (worker, &node) in (FIRST_WORKER..).zip(env.nodes.keys()) {
             let recorder = Arc::new(WireRecorder::new(worker));
             env.wire_recorders.push(Arc::clone(&recorder));

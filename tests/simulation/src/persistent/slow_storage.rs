@@ -1,7 +1,10 @@
 //! Checks that slow storage under all nodes causes no election, and no longer outage than in plain Raft.
 //!
-//! No majority is healthy here, so no absolute limit applies. A new leader would have the same slow disk as the old one,
+//! No majority is healthy here, so the usual limits do not apply. A new leader would have the same slow disk as the old one,
 //! and its election takes many syncs. Leaving the leader alone, as plain Raft does, is therefore the best possible.
+//!
+//! The outage is the longest time without a commit. A client's calls can time out on such disks although they commit, so
+//! its grants would show an outage in plain Raft too, and the comparison would prove nothing.
 
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
@@ -15,22 +18,20 @@ use super::expectations::Scenario;
 use super::plain_raft::ServiceGap;
 use crate::SimFault;
 
-/// The usual sync of all disks. A call may wait for three of them, which must fit into a node's limit of 5 s.
-const SYNC_MS: Range<u64> = 1_000..1_600;
+/// The usual sync of all disks.
+const SYNC_MS: Range<u64> = 1_000..2_500;
 /// A spike is a single sync that outlasts every limit for a stall, except the one for an exit.
 const SPIKE_MS: Range<u64> = 5_500..9_000;
 const SPIKES: RangeInclusive<u64> = 1..=3;
 /// Shorter than a spike, so that they often overlap.
 const STEPS_BEFORE_SPIKE: Range<u64> = 1_000..5_000;
-/// The number of grants after the last spike that show that the cluster serves.
-const GRANTS_AFTERWARD: usize = 2;
+/// The number of commits after the last spike that show that the cluster has recovered.
+const COMMITS_AFTERWARD: usize = 2;
 /// Long enough for several elections on these disks.
 const GAP_MAX: Duration = Duration::from_secs(60);
-/// An acquire must not time out merely because it waits for several syncs.
-pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 impl PersistentFaultRun<'_, '_> {
-    /// Runs until the cluster has granted locks after the last spike.
+    /// Runs until the cluster has committed entries after the last spike.
     pub(super) fn check_slow_storage(&mut self, scenario: &Scenario) -> Result<()> {
         let (monitor, start_step) = (self.run.env.monitor.clone(), self.run.step);
         let sync = Duration::from_millis(self.random.random_range(SYNC_MS));
@@ -44,20 +45,23 @@ impl PersistentFaultRun<'_, '_> {
         // A spike begins with the next sync, which may follow the one that is running, and a second without any.
         let calm_step = spikes.iter().map(|(step, _, spike)| step + (sync + *spike).as_millis() as u64 + 1_000).max();
 
-        let (mut grants, mut grants_afterward) = (self.grant_count(), 0);
-        let (mut granted_at, mut longest_gap, mut has_lost_leader) = (Moment::now(), Duration::ZERO, false);
-        while grants_afterward < GRANTS_AFTERWARD && longest_gap <= GAP_MAX {
+        let (mut index, mut commits_afterward) = (self.applied_index(scenario), 0);
+        let (mut committed_at, mut longest_gap, mut has_lost_leader) = (Moment::now(), Duration::ZERO, false);
+        while commits_afterward < COMMITS_AFTERWARD && longest_gap <= GAP_MAX {
             self.apply_plain_raft_option(scenario);
             for (_, node, spike) in spikes.iter().filter(|(step, ..)| *step == self.run.step) {
                 self.run.env.with_disk(*node, |disk| disk.delay_next_sync(*spike - sync));
             }
             self.run.step()?;
-            longest_gap = longest_gap.max(granted_at.elapsed());
+            longest_gap = longest_gap.max(committed_at.elapsed());
             has_lost_leader |= monitor.leaders() != [scenario.leader];
-            if std::mem::replace(&mut grants, self.grant_count()) != grants {
-                granted_at = Moment::now();
-                grants_afterward += usize::from(Some(self.run.step) >= calm_step);
+            if std::mem::replace(&mut index, self.applied_index(scenario)) != index {
+                committed_at = Moment::now();
+                commits_afterward += usize::from(Some(self.run.step) >= calm_step);
             }
+        }
+        if longest_gap > GAP_MAX {
+            self.record_violation(&format!("nothing is committed for {GAP_MAX:?} on slow storage"));
         }
         self.run.service_gap = Some(ServiceGap {
             start_step,
@@ -85,7 +89,8 @@ impl PersistentFaultRun<'_, '_> {
         (0..count).map(draw).collect()
     }
 
-    fn grant_count(&self) -> usize {
-        self.probes.values().map(|probe| probe.measurements.lock().latencies.len()).sum()
+    fn applied_index(&self, scenario: &Scenario) -> Option<u64> {
+        let nodes = scenario.voters.iter().filter_map(|id| self.run.env.monitor.node(*id));
+        nodes.map(|node| *node.watch_applied().borrow()).max()
     }
 }
