@@ -352,6 +352,28 @@ fn followers_behind_a_wrong_mtu_do_not_help_to_replace_a_healthy_leader() {
     assert_eq!(cases["persistent fault cases/leader-changes"], 0, "{cases}");
 }
 
+/// The majority needs two distant followers that are only starting, and the leader's lease expires before they respond.
+/// In seed 18, the next leader loses large packets, and is replaced in turn. Seeds 1799030000345 and 1799026999187 drew
+/// these scenarios.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn leader_whose_majority_is_only_starting_is_replaced_only_after_its_lease_has_expired() {
+    let scenario = "--steps 1 --clients 2 --voters 5 --round-trip 300 --backlog snapshot --rounds 0 --ask none --once";
+    for (seed, faults) in [(3, "kill:follower"), (18, "isolate:follower,mtu-black-hole:follower")] {
+        let cases = passing_cases(&format!("--seed {seed} --persistent {faults} {scenario}")).unwrap();
+        assert_eq!(cases["persistent fault cases/lease-expired-before-a-needed-follower-had-started"], 1, "{cases}");
+    }
+}
+
+/// The leader is at its memory limit, and the operator asks a follower whose disk hangs.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn node_that_cannot_follow_reports_the_memory_limit_of_the_leader() {
+    let scenario = "--persistent disk-pause:follower --ask health --once";
+    let cases = passing_cases(&format!("--seed 1799026999140 {scenario} {NO_RANDOM_FAULTS}")).unwrap();
+    assert_eq!(cases["checked answers/at the memory limit"], 1, "{cases}");
+}
+
 /// Takes longer than 5 s: runs a short simulation.
 #[test]
 fn spike_on_slow_storage_does_not_replace_the_leader() {

@@ -175,6 +175,12 @@ impl Leadership {
         self.quorum_contact_age().is_some_and(|age| age > self.scaled_contact_timeout())
     }
 
+    /// Returns whether this node's own leader lease has expired, if it is the leader. openraft then falls silent for a
+    /// while, and grants pre-votes.
+    pub(crate) fn has_own_lease_expired(&self) -> Option<bool> {
+        Some(self.quorum_contact_age()? > self.network.transport.timing.scale_timeout(self.election_max))
+    }
+
     /// Returns the age of the last heartbeat that a quorum has acknowledged, if this node is the leader.
     fn quorum_contact_age(&self) -> Option<Duration> {
         let leader = self.raft.as_leader().ok()?;

@@ -32,9 +32,14 @@ impl PersistentFaultRun<'_, '_> {
         let began_at = Moment::now();
         let (mut loaded_at, mut leaders, mut successors) = (None, vec![scenario.leader], vec![scenario.leader]);
         let (start_step, mut longest_wait) = (self.run.step, Duration::ZERO);
+        let (mut is_replaced, mut has_lease_expired) = (false, false);
         let problem = loop {
             self.apply_plain_raft_option(scenario);
             self.run.step()?;
+            match monitor.node(scenario.leader).and_then(|node| node.has_own_lease_expired()) {
+                Some(has_expired) if !is_replaced => has_lease_expired = has_expired,
+                _ => is_replaced = true,
+            }
             let earlier = std::mem::replace(&mut leaders, monitor.leaders());
             successors.extend(leaders.iter().filter(|id| !earlier.contains(id)));
             let is_reported = self.is_fault_reported(&expected, began_at);
@@ -58,8 +63,9 @@ impl PersistentFaultRun<'_, '_> {
         // The terms of applied entries miss a leader that commits nothing, and `successors` misses a reelection.
         successors.dedup();
         let changes = (successors.len() - 1).max(monitor.count_terms_after(scenario.term));
+        let caused_by_raft = if is_replaced && has_lease_expired { expected.plain_leader_changes_max } else { 0 };
         self.run.service_gap = Some(ServiceGap {
-            unexpected_leader_changes: changes.saturating_sub(expected.leader_changes_max),
+            unexpected_leader_changes: changes.saturating_sub(expected.leader_changes_max + caused_by_raft),
             start_step,
             longest_wait_ms: u64::try_from(longest_wait.as_millis())?,
             has_resumed: problem.is_none(),
@@ -83,6 +89,7 @@ impl PersistentFaultRun<'_, '_> {
             ("multiple-sites", (!self.run.env.topology.round_trip.is_zero()).into()),
             ("on-preferred-leader", is_preferred.into()),
             ("leader-replaced-soon-after-a-step-down", (follows_step_down && changes > 0).into()),
+            ("lease-expired-before-a-needed-follower-had-started", (caused_by_raft > 0).into()),
             ("leader-changes", changes as u64),
         ] {
             monitor.record_cases(&format!("persistent fault cases/{case}"), count);
