@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -35,6 +35,8 @@ pub(crate) struct Leadership {
     pub(super) election_max: Duration,
     known_leader: KnownLeader,
     unconfirmed: Mutex<Option<UnconfirmedLeadership>>,
+    /// The measurement behind [`Self::has_own_lease_expired`]. No decision uses it.
+    was_own_lease_expired: AtomicBool,
     server_changes: watch::Receiver<()>,
     commit_history: Mutex<CommitHistory>,
     /// What the latest leader has sent with its appends.
@@ -117,6 +119,7 @@ impl Leadership {
             election_max,
             known_leader,
             unconfirmed: Mutex::default(),
+            was_own_lease_expired: AtomicBool::new(false),
             server_changes: server_changes::watch(raft),
             commit_history,
             leader_report,
@@ -162,8 +165,10 @@ impl Leadership {
     /// Returns whether this node has had recent contact with a quorum if it is the leader, or with the leader
     /// otherwise.
     fn has_recent_contact(&self) -> bool {
-        if self.raft.as_leader().is_ok() {
-            return !self.has_lost_quorum();
+        if let Some(age) = self.quorum_contact_age() {
+            let lease = self.network.transport.timing.scale_timeout(self.election_max);
+            self.was_own_lease_expired.store(age > lease, Ordering::Relaxed);
+            return age <= self.scaled_contact_timeout();
         }
         self.network.snapshots.transfers.clear();
         !self.network.stance.get().cannot_follow
@@ -176,9 +181,9 @@ impl Leadership {
     }
 
     /// Returns whether this node's own leader lease has expired, if it is the leader. openraft then falls silent for a
-    /// while, and grants pre-votes.
+    /// while, and grants pre-votes. This reads no clock, so a simulation can call it between its steps.
     pub(crate) fn has_own_lease_expired(&self) -> Option<bool> {
-        Some(self.quorum_contact_age()? > self.network.transport.timing.scale_timeout(self.election_max))
+        self.raft.as_leader().ok().map(|_| self.was_own_lease_expired.load(Ordering::Relaxed))
     }
 
     /// Returns the age of the last heartbeat that a quorum has acknowledged, if this node is the leader.

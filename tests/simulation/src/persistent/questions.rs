@@ -148,7 +148,7 @@ impl PersistentFaultRun<'_, '_> {
         Ok(is_yes.then_some(Yes { text, dispensable_nodes: nodes }))
     }
 
-    /// `degraded` promises that a majority stores entries, not how fast or for how much longer. If that majority needs a
+    /// `degraded` means that a majority stores entries, not how fast or for how much longer. If that majority needs a
     /// very slow or full disk, the operator therefore repairs such disks, and the usual limit applies afterward.
     ///
     /// Nothing else is repaired. A `degraded` that counts on a node that is down, hangs or lags is still caught.

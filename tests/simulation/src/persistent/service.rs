@@ -63,7 +63,9 @@ impl PersistentFaultRun<'_, '_> {
         // The terms of applied entries miss a leader that commits nothing, and `successors` misses a reelection.
         successors.dedup();
         let changes = (successors.len() - 1).max(monitor.count_terms_after(scenario.term));
-        let caused_by_raft = if is_replaced && has_lease_expired { expected.plain_leader_changes_max } else { 0 };
+        // The changes of a run with plain Raft are the reference, so all of them count.
+        let is_excused = is_replaced && has_lease_expired && !self.run.env.options.is_plain_raft;
+        let caused_by_raft = if is_excused { expected.plain_leader_changes_max } else { 0 };
         self.run.service_gap = Some(ServiceGap {
             unexpected_leader_changes: changes.saturating_sub(expected.leader_changes_max + caused_by_raft),
             start_step,

@@ -19,7 +19,9 @@ use super::plain_raft::ServiceGap;
 use crate::SimFault;
 
 /// The usual sync of all disks.
-const SYNC_MS: Range<u64> = 1_000..2_500;
+const SYNC_MS: Range<u64> = 300..2_500;
+/// On faster disks, an election may be over so soon that only the limit for the outage applies.
+const COSTLY_SYNC: Duration = Duration::from_secs(1);
 /// A spike is a single sync that outlasts every limit for a stall, except the one for an exit.
 const SPIKE_MS: Range<u64> = 5_500..9_000;
 const SPIKES: RangeInclusive<u64> = 1..=3;
@@ -63,11 +65,13 @@ impl PersistentFaultRun<'_, '_> {
         if longest_gap > GAP_MAX {
             self.record_violation(&format!("nothing is committed for {GAP_MAX:?} on slow storage"));
         }
+        let leader_changes = monitor.count_terms_after(scenario.term).max(has_lost_leader.into());
+        monitor.record_cases("slow storage/leader changes", leader_changes as u64);
         self.run.service_gap = Some(ServiceGap {
             start_step,
             longest_wait_ms: u64::try_from(longest_gap.as_millis())?,
             has_resumed: longest_gap <= GAP_MAX,
-            unexpected_leader_changes: monitor.count_terms_after(scenario.term).max(has_lost_leader.into()),
+            unexpected_leader_changes: if sync >= COSTLY_SYNC { leader_changes } else { 0 },
             rules_cost_ms_max: scenario.rules_cost_ms_max(),
         });
         monitor.record_cases("slow storage/scenarios", 1);
