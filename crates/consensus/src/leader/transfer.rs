@@ -9,6 +9,7 @@ use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
 
 use crate::leader::assessment::Assessment;
+use crate::leader::failover::disk::Disk;
 use crate::leader::leadership::Leadership;
 use crate::raft::Raft;
 use crate::types::{RaftId, Role, Vote};
@@ -158,7 +159,12 @@ async fn run_transfer(leadership: &Leadership, successor: RaftId, initiator: Tra
 
 /// Returns the other voter with the highest match index, preferring healthy ones, or `None` if this node is not the
 /// leader.
-pub(super) fn best_successor(leadership: &Leadership) -> Option<RaftId> {
+fn best_successor(leadership: &Leadership) -> Option<RaftId> {
+    best_successor_with(leadership, |_| true)
+}
+
+/// Like [`best_successor`], but among equally healthy voters, prefers one with a suitable disk.
+pub(super) fn best_successor_with(leadership: &Leadership, is_suitable: impl Fn(Disk) -> bool) -> Option<RaftId> {
     let (index, limits) = (leadership.catch_up_index().unwrap_or(0), leadership.limits());
     let evidence = leadership.recent_evidence(limits.echo_report_age());
     let metrics = leadership.raft.metrics();
@@ -170,5 +176,7 @@ pub(super) fn best_successor(leadership: &Leadership) -> Option<RaftId> {
     let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id && voters.contains(id));
     let can_lead = |id| evidence.get(id).map(|known| Assessment::new(known.clone(), index, limits).can_lead(&voters));
     let followers = followers.filter(|(_, matched)| matched.is_some());
-    followers.max_by_key(|(id, matched)| (can_lead(*id), **matched)).map(|(id, _)| *id)
+    let report = |id| evidence.get(id).and_then(|known| known.report.as_ref());
+    let has_suitable_disk = |id| report(id).is_none_or(|report| is_suitable(Disk::of(report, limits)));
+    followers.max_by_key(|(id, matched)| (can_lead(*id), has_suitable_disk(*id), **matched)).map(|(id, _)| *id)
 }

@@ -15,7 +15,7 @@ pub(crate) struct Stance {
     pub(crate) is_campaign_delayed: bool,
     /// While set, this node reports no leader unless it leads, so that its clients move to another node.
     pub(crate) cannot_follow: bool,
-    /// While set, this node asks leaders not to transfer to it.
+    /// While set, this node's report keeps leaders from transferring to it.
     pub(crate) is_backing_off: bool,
     pub(crate) void_lease: Option<VoidLease>,
 }

@@ -67,7 +67,7 @@ pub(super) struct Failover {
     /// The monotonic time of the last probe of the leader.
     last_probe_at: Duration,
     /// For how many samples the other voters could have served during the current stall of the disk.
-    dispensable_samples: u32,
+    samples_towards_exit: u32,
 }
 
 impl Failover {
@@ -119,10 +119,10 @@ impl Failover {
             return false;
         }
         if view.own.disk_stall.is_zero() {
-            self.dispensable_samples = 0;
+            self.samples_towards_exit = 0;
         } else if view.can_others_serve() {
-            self.dispensable_samples += 1;
+            self.samples_towards_exit += 1;
         }
-        SAMPLE_INTERVAL * self.dispensable_samples >= Disk::exit_after(view.limits)
+        SAMPLE_INTERVAL * self.samples_towards_exit >= Disk::exit_after(view.limits)
     }
 }

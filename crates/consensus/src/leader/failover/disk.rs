@@ -1,8 +1,8 @@
 //! Every threshold for a disk, each with its reason.
 //!
-//! There are several, because a wrong verdict has a different price in each place:
+//! There are several, because a false alarm does different harm in each place:
 //!
-//! | The current sync has run for | Consequence | Price of a wrong verdict |
+//! | The current sync has run for | Consequence | Harm of a false alarm |
 //! | --- | --- | --- |
 //! | 1.5 s, or 5 s on a slow disk | Health does not count on the node | A rejected stop or removal |
 //! | 1.5 s, and twice the previous sync | The node abstains from pre-votes | A later election |
@@ -17,7 +17,8 @@ use std::time::Duration;
 use super::limits::Limits;
 use crate::raft::progress::Progress;
 
-/// An election takes 13 to 15 syncs until the first grant, counting those that the voters have already started.
+/// From a resignation until the next grant, 13 to 15 syncs pass. About half of them store the votes, which is the part
+/// that `raft::vote_pacing` waits for.
 const SYNCS_PER_ELECTION: u32 = 16;
 
 /// What a node has reported about its disk.
@@ -82,12 +83,19 @@ impl Disk {
     /// If throttled storage under all nodes takes 2 s per sync, one sync of 6 s on the leader delays nothing, because its
     /// followers are a quorum. An election would stop all grants for half a minute, and end in a leader with the same
     /// storage. On healthy disks an election is nearly free, and this holds long before the leader's 5 s have passed.
+    ///
+    /// The same storage does qualify in the end: at 1 s per sync, once the leader's has been running for 16 s.
     pub(super) fn is_clearly_faster_than(self, leader: Self) -> bool {
         self.longest_sync() * SYNCS_PER_ELECTION <= leader.stall
     }
 
-    /// Returns whether the disk may be the reason why this leader is being replaced. The followers do that after 1.5 s,
-    /// long before it would resign, and it must back off in that case too.
+    /// A leader that resigns over its disk must choose one of the voters that justified it.
+    pub(super) fn suits_successor_of(self, leader: Self) -> bool {
+        !leader.has_lasting_stall() || self.is_clearly_faster_than(leader)
+    }
+
+    /// Returns whether the disk may be the reason why this leader is being replaced. If its quorum needs that disk, the
+    /// followers do that after 1.5 s, long before it would resign, and it must back off in that case too.
     pub(super) fn impairs_leader(self) -> bool {
         self.stall >= self.limits.failed
     }

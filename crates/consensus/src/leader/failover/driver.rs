@@ -17,6 +17,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::MissedTickBehavior;
 
 use super::decision::{Action, Event, Failover, Outcome};
+use super::disk::Disk;
 use super::election::{Challenge, supports};
 use super::leader_lease::{LeaderLease, cannot_follow};
 use super::limits::SAMPLE_INTERVAL;
@@ -25,7 +26,7 @@ use super::view::{RaftTimeouts, View};
 use crate::leader::forward::Forwarder;
 use crate::leader::health::{DISK_REMEDY, LINK_REMEDY};
 use crate::leader::leadership::Leadership;
-use crate::leader::transfer::{TransferInitiator, best_successor, resign, transfer_leadership};
+use crate::leader::transfer::{TransferInitiator, best_successor_with, resign, transfer_leadership};
 use crate::options::NodeOptions;
 use crate::raft::compat::lease_renewal::RevokedLease;
 use crate::raft::membership;
@@ -71,7 +72,7 @@ impl FailoverDriver {
         self.leader_gone.send_replace(Some(vote));
     }
 
-    /// Must be called before openraft handles a vote or a pre-vote, because it knows nothing of a void leader lease.
+    /// Must be called before openraft handles a vote or a pre-vote, which would otherwise respect a void leader lease.
     pub(crate) async fn revoke_void_lease(&self) {
         let vote = self.leadership.vote();
         if !self.is_plain_raft.load(Ordering::Relaxed) && self.void_time(self.stance(), vote).is_some() {
@@ -99,20 +100,22 @@ impl FailoverDriver {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut running, mut performance) = (None, Box::pin(Fuse::terminated()));
         loop {
-            let event = tokio::select! {
+            let mut event = tokio::select! {
                 biased;
                 () = &mut performance => {
                     running = None;
                     continue;
                 }
-                Ok(()) = leader_gone.changed() => {
-                    let gone = *leader_gone.borrow();
-                    Event::LeaderGone { is_current: gone == Some(self.leadership.vote()) }
-                }
+                Ok(()) = leader_gone.changed() => Event::LeaderGone { is_current: false },
                 () = self.stream_broken.notified(), if running.is_none() => Event::StreamBroken,
                 _ = ticks.tick() => Event::Tick,
             };
+            // Read the vote only once. If a new leader's vote arrived between the check and the action, this node would
+            // campaign against that leader.
             let vote = self.leadership.vote();
+            if let Event::LeaderGone { is_current } = &mut event {
+                *is_current = *leader_gone.borrow() == Some(vote);
+            }
             if event == Event::Tick {
                 let sample = self.stalls.read_sample(forwarder.acknowledged_index());
                 let stalls = self.stalls.measure(&sample);
@@ -198,7 +201,8 @@ impl FailoverDriver {
             Action::Campaign(times) => self.campaign(vote, times).await,
             Action::Challenge(delay) => self.challenge(vote, delay).await,
             Action::Resign => {
-                if let Some(successor) = best_successor(&self.leadership) {
+                let own = Disk::of(&self.stalls.progress(), self.leadership.limits());
+                if let Some(successor) = best_successor_with(&self.leadership, |disk| disk.suits_successor_of(own)) {
                     resign(&self.leadership, successor).await;
                 }
             }

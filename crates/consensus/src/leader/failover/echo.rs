@@ -25,7 +25,9 @@ const LEADER_INTERVAL: Duration = Duration::from_millis(300);
 const PEER_INTERVAL: Duration = Duration::from_millis(900);
 /// Short, so that the links to a restarted node are confirmed by the time it is ready.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
-/// A stateful firewall lets open connections pass, but the next leader needs new ones to its followers.
+/// A stateful firewall lets open connections pass, but the next leader needs new ones to its followers. The
+/// connection to the current leader is kept, because it carries the forwarded commands, and the leader serves as long
+/// as it works.
 const ECHOES_PER_CONNECTION: u64 = 8;
 
 /// Runs until openraft stops.

@@ -79,7 +79,7 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// On the wire, a challenge is a pre-vote with this term, so builds that know no challenge can respond to it. No
+    /// On the wire, a challenge is a pre-vote with this term, so builds before 0.5.0 can respond to it. No
     /// voter stores the term of a pre-vote. A lower one would be rejected by a voter that once campaigned in vain.
     const TERM: Term = Term(u64::MAX);
 

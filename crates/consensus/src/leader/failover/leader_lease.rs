@@ -1,8 +1,8 @@
 //! Decides whether a follower treats the leader lease as void (RULES.md, M121).
 //!
-//! In plain Raft, heartbeats alone keep a leader in office. They are small, need no disk, and use connections that the
-//! leader opened, so they keep arriving from a leader that cannot serve. A follower voids the lease when it has no use
-//! for that leader. It then challenges the leader and supports the challenges of others.
+//! In plain Raft, heartbeats alone prevent an election. They are small, need no disk, and use connections that the
+//! leader opened, so they keep arriving from a leader that cannot serve. A follower voids the lease if that leader
+//! does not serve it. It then challenges the leader and supports the challenges of others.
 //!
 //! Each follower judges only by its own state and its own link. One that is wrong does no harm, because the leader is
 //! replaced only if a majority has voided the lease. With three nodes, that means both followers.
@@ -64,7 +64,7 @@ fn is_catching_up(sample: &Sample, stalls: Stalls) -> bool {
 }
 
 /// Returns whether this node cannot serve as a follower. It then reports no leader, so that its clients move to another
-/// node. That is all the remedy there is if the rest of the cluster is content with the leader.
+/// node. That is the only remedy if the other followers keep the leader.
 pub(super) fn cannot_follow(stalls: Stalls, limits: Limits) -> bool {
     stalls.leader >= limits.link_failure() || stalls.disk >= Disk::lasting_stall(limits)
 }
@@ -80,7 +80,8 @@ struct IdleTimer {
 
 impl IdleTimer {
     /// Stalls that follow each other add up. Otherwise a leader that needs its own very slow disk could commit just often
-    /// enough to stay, but too rarely for any client. A lost quorum does not add up: once it is back, all is well.
+    /// enough to stay, but too rarely for any client. A lost quorum does not add up, because a leader that
+    /// has it back commits at its normal speed.
     fn step(&mut self, stuck: Option<StuckReason>, is_busy: bool, term: u64, limits: Limits) {
         let advance = |time: Option<Duration>| Some(time.map_or(Duration::ZERO, |time| time + SAMPLE_INTERVAL));
         let is_stalled = matches!(stuck, Some(StuckReason::NoCommit { .. }));

@@ -1,6 +1,6 @@
 //! How long each kind of stall may last. The limits for a disk are in [`super::disk`].
 //!
-//! All limits derive from five durations, so that they keep their proportions under any `election-max` and round trip.
+//! All limits derive from five durations, which grow in proportion to `election-max`, and by four round trips each.
 //! Other code uses only the methods, which are named by their purpose. The figures are for the default settings on a
 //! fast network.
 

@@ -17,7 +17,7 @@ use crate::raft::progress::Progress;
 use crate::storage::log::LogStore;
 use crate::types::{RaftId, Role};
 
-/// Holds only measurements. Any task may add to them or read them, but only the failover task decides anything.
+/// Holds only measurements. Any task may add to them or read them.
 pub(crate) struct StallMonitor {
     pub(crate) leadership: Arc<Leadership>,
     pub(super) log: LogStore,

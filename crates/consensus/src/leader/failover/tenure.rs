@@ -23,7 +23,7 @@ pub(super) fn stuck_reason(view: &View<'_>) -> Option<StuckReason> {
 /// Returns whether this node is the leader, has a quorum, and yet applies none of its pending entries.
 ///
 /// Its heartbeats would keep the leader lease valid forever, for example if its followers receive only small packets,
-/// or if it needs its own hung disk for a quorum. The leader cannot know whether another node would do better, since
+/// or if it needs its own hung disk for a quorum. The leader cannot determine whether another node would do better, since
 /// the same fault may hide the followers' reports. So it only reports the fact and keeps working, and the followers'
 /// challenge shows whether a majority can do without it.
 fn commits_nothing(view: &View<'_>) -> bool {

@@ -1,4 +1,4 @@
-//! What a node knows about the cluster at the moment of a decision.
+//! A node's information about the cluster at the moment of a decision.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -35,8 +35,8 @@ pub(super) struct View<'a> {
     pub(super) leader_contact_age: Option<Duration>,
     /// For how long the leader lease has been void, if it is.
     pub(super) void_time: Option<Duration>,
-    /// The time since the last append that renewed a leader lease which this node had revoked. openraft does not know
-    /// of such a renewal.
+    /// The time since the last append that renewed a leader lease which this node had revoked. openraft does not record
+    /// such a renewal.
     pub(super) renewal_age: Option<Duration>,
     /// This node's leader priority, or `None` after a manual transfer.
     pub(super) priority: Option<u32>,

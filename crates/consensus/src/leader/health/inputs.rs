@@ -1,4 +1,4 @@
-//! Adds what this node knows by itself to the reports of the voters.
+//! Adds this node's own measurements to the reports of the voters.
 
 use super::ClusterHealth;
 use crate::leader::assessment::{Assessment, Voters};

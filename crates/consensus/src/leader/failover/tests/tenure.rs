@@ -65,6 +65,16 @@ fn leader_resigns_only_if_the_others_can_serve() {
     }
 }
 
+#[test]
+fn leader_that_resigns_over_its_disk_prefers_a_successor_with_a_fast_one() {
+    let links = Links::default();
+    for (own_stall, other_sync, is_suitable) in [(5_000, 300, true), (5_000, 1_400, false), (0, 1_400, true)] {
+        let reports = [Disk(1, own_stall), LastSync(2, other_sync)];
+        let [own, other] = [1, 2].map(|id| view(&links, 3, id, &reports).disk());
+        assert_eq!(other.suits_successor_of(own), is_suitable, "{reports:?}");
+    }
+}
+
 /// It may have the longest log, and be the only node that can win.
 #[test]
 fn former_leader_campaigns_like_any_other_node() {
