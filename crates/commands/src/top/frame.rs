@@ -165,7 +165,8 @@ fn assign_rows(sections: &mut [Section], mut lines_left: usize, rows_max: usize)
             lines_left -= TABLE_OVERHEAD + rows;
         }
     }
-    for _ in 0..lines_left {
+    let rounds = lines_left;
+    for _ in 0..rounds {
         for section in sections.iter_mut() {
             if let Some(rows) = section.shown.filter(|rows| lines_left > 0 && *rows < wanted(section)) {
                 section.shown = Some(rows + 1);
