@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::Tuning;
 use leasehold_consensus::clock::deadline_after;
+use leasehold_consensus::{StopReason, Tuning};
 
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::slow_disk::SlowDisks;
@@ -53,6 +53,20 @@ async fn idle_leader_with_hung_disk_is_replaced_and_named_by_every_node() {
 
     disks.pause([]);
     wait_for_stoppable(&cluster, sick, &[1, 2, 3], "").await;
+}
+
+/// It cannot store its successor's vote, so openraft still reports it as the leader.
+#[tokio::test]
+async fn former_leader_with_hung_disk_exits() {
+    let disks = SlowDisks::default();
+    let cluster = Cluster::start_with_slow_disks(3, Tuning::default(), &disks).await;
+    wait_for_stoppable(&cluster, 1, &[1, 2, 3], "").await;
+    let sick = cluster.wait_for_leader().await;
+    disks.pause([sick]);
+    let stop = tokio::time::timeout(Duration::from_secs(90), cluster.nodes[&sick].wait_for_stop()).await;
+    let reason = stop.expect("the node should exit after 60 s");
+    assert!(matches!(&reason, StopReason::Fatal(text) if text.contains("has completed no write")), "{reason:?}");
+    disks.pause([]);
 }
 
 #[tokio::test]
