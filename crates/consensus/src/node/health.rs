@@ -26,8 +26,8 @@ impl Node {
         self.instance().stalls.progress().is_backing_off
     }
 
-    /// Returns whether this node's own leader lease has expired, if it is the leader, so that a simulation can tell which
-    /// elections Raft itself has caused.
+    /// Returns whether this node's own leader lease has expired, if it is the leader, so that a simulation can tell
+    /// which elections Raft itself has caused.
     #[doc(hidden)]
     #[must_use]
     pub fn has_own_lease_expired(&self) -> Option<bool> {

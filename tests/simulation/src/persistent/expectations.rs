@@ -65,8 +65,9 @@ pub(super) struct Expectations {
     pub(super) latency_max: Duration,
     pub(super) leader_changes_max: usize,
     /// A leader has no majority until a lagging follower that it needs has started and connected. If that outlasts its
-    /// lease, openraft makes it fall silent, and it depends on chance whether a follower is elected meanwhile. This many
-    /// further changes are allowed if the leader was replaced with an expired lease, or if plain Raft has them, too.
+    /// lease, openraft makes it fall silent, and it depends on chance whether a follower is elected meanwhile. This
+    /// many further changes are allowed if the leader was replaced with an expired lease, or if plain Raft has them,
+    /// too.
     pub(super) plain_leader_changes_max: usize,
     /// Time limit for `failures_tolerated` to drop. `None` if the cluster still tolerates as many failures.
     pub(super) detection_max: Option<Duration>,

@@ -1,8 +1,8 @@
 //! After recovery, leaves faults in place on an otherwise healthy cluster.
 //!
-//! Random faults end after a few seconds, so a cluster that merely waits for their end passes. Here it must serve during
-//! the faults ([`service`], [`slow_storage`], [`majority`]), and an operator's checks must be true ([`questions`]). All
-//! are part of C13.
+//! Random faults end after a few seconds, so a cluster that merely waits for their end passes. Here it must serve
+//! during the faults ([`service`], [`slow_storage`], [`majority`]), and an operator's checks must be true
+//! ([`questions`]). All are part of C13.
 
 mod backlog;
 mod choice;

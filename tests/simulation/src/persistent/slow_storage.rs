@@ -1,10 +1,11 @@
 //! Checks that slow storage under all nodes causes no election, and no longer outage than in plain Raft.
 //!
-//! No majority is healthy here, so the usual limits do not apply. A new leader would have the same slow disk as the old one,
-//! and its election takes many syncs. Leaving the leader alone, as plain Raft does, is therefore the best possible.
+//! No majority is healthy here, so the usual limits do not apply. A new leader would have the same slow disk as the old
+//! one, and its election takes many syncs. Leaving the leader alone, as plain Raft does, is therefore the best
+//! possible.
 //!
-//! The outage is the longest time without a commit. A client's calls can time out on such disks although they commit, so
-//! its grants would show an outage in plain Raft too, and the comparison would prove nothing.
+//! The outage is the longest time without a commit. A client's calls can time out on such disks although they commit,
+//! so its grants would show an outage in plain Raft too, and the comparison would prove nothing.
 
 use std::ops::{Range, RangeInclusive};
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! A delay that doubles with each use, so that a node that keeps failing as the leader rarely interrupts the cluster.
 //!
-//! It is 5 s before the first use, and 10 s after it. It delays only transfers: a delay of elections would lengthen every
-//! outage that follows an unrelated fault.
+//! It is 5 s before the first use, and 10 s after it. It delays only transfers: a delay of elections would lengthen
+//! every outage that follows an unrelated fault.
 
 use std::time::Duration;
 

@@ -74,8 +74,8 @@ impl Failover {
     /// `running` is the action that is still in progress.
     pub(super) fn step(&mut self, event: Event, view: &View<'_>, running: Option<&Action>) -> Outcome {
         let has_stepped_down = self.tenure.record_step_down(view);
-        // An action normally runs to its end. A leader's exit outdates any of them. The probes of a silent leader follow
-        // each other without a pause, so a challenge that waited for them would never be held.
+        // An action normally runs to its end. A leader's exit outdates any of them. The probes of a silent leader
+        // follow each other without a pause, so a challenge that waited for them would never be held.
         let is_due = match (event, running) {
             (Event::LeaderGone { is_current }, _) => is_current,
             (_, None) => true,

@@ -80,9 +80,10 @@ impl Disk {
 
     /// Returns whether an election on this disk would take no longer than the leader's sync has already been running.
     ///
-    /// If throttled storage under all nodes takes 2 s per sync, one sync of 6 s on the leader delays nothing, because its
-    /// followers are a quorum. An election would stop all grants for half a minute, and end in a leader with the same
-    /// storage. On healthy disks an election is nearly free, and this holds long before the leader's 5 s have passed.
+    /// If throttled storage under all nodes takes 2 s per sync, one sync of 6 s on the leader delays nothing, because
+    /// its followers are a quorum. An election would stop all grants for half a minute, and end in a leader with the
+    /// same storage. On healthy disks an election is nearly free, and this holds long before the leader's 5 s have
+    /// passed.
     ///
     /// The same storage does qualify in the end: at 1 s per sync, once the leader's has been running for 16 s.
     pub(super) fn is_clearly_faster_than(self, leader: Self) -> bool {

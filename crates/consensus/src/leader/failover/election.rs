@@ -55,7 +55,8 @@ pub(super) fn delays_campaign(view: &View<'_>) -> bool {
     follows_again || view.disk().must_abstain()
 }
 
-/// Returns whether this node supports a candidate's pre-vote. If so, openraft still checks the leader lease and the logs.
+/// Returns whether this node supports a candidate's pre-vote. If so, openraft still checks the leader lease and the
+/// logs.
 ///
 /// Consider two of five nodes that can send, but whose ports are closed. They receive no heartbeats, so they campaign
 /// all the time, and would win every election in turn although neither can serve. A candidate that this node does not
@@ -72,7 +73,8 @@ pub(super) fn supports(view: &View<'_>, candidate: RaftId) -> bool {
     !has_leader_lease && !view.disk().must_abstain() && (view.reaches(candidate) || !has_alternative)
 }
 
-/// A pre-vote that a follower holds while the leader keeps appending. In openraft's own, every append cancels the round.
+/// A pre-vote that a follower holds while the leader keeps appending. In openraft's own, every append cancels the
+/// round.
 pub(super) struct Challenge {
     voter_sets: Vec<BTreeSet<RaftId>>,
     supporters: BTreeSet<RaftId>,

@@ -27,8 +27,8 @@ impl LeaderLease {
     ///   clients, but this node's clients would wait forever. Or
     /// - the leader is stuck, and this node has been idle, so the leader is not waiting for it.
     ///
-    /// Neither counts while this node is catching up. The verdict is not final: once neither applies, the lease is valid
-    /// again.
+    /// Neither counts while this node is catching up. The verdict is not final: once neither applies, the lease is
+    /// valid again.
     pub(super) fn step(&mut self, sample: &Sample, stalls: Stalls) -> Option<VoidLease> {
         let (limits, vote) = (sample.limits, sample.vote);
         let is_catching_up = is_catching_up(sample, stalls);
@@ -79,9 +79,9 @@ struct IdleTimer {
 }
 
 impl IdleTimer {
-    /// Stalls that follow each other add up. Otherwise a leader that needs its own very slow disk could commit just often
-    /// enough to stay, but too rarely for any client. A lost quorum does not add up, because a leader that
-    /// has it back commits at its normal speed.
+    /// Stalls that follow each other add up. Otherwise a leader that needs its own very slow disk could commit just
+    /// often enough to stay, but too rarely for any client. A lost quorum does not add up, because a leader that has it
+    /// back commits at its normal speed.
     fn step(&mut self, stuck: Option<StuckReason>, is_busy: bool, term: u64, limits: Limits) {
         let advance = |time: Option<Duration>| Some(time.map_or(Duration::ZERO, |time| time + SAMPLE_INTERVAL));
         let is_stalled = matches!(stuck, Some(StuckReason::NoCommit { .. }));

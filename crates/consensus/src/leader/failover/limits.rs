@@ -43,7 +43,8 @@ impl Limits {
         self.call
     }
 
-    /// 1.5 s without a response to an echo: the peer is no longer reached. If the peer is the leader, its lease is void.
+    /// 1.5 s without a response to an echo: the peer is no longer reached. If the peer is the leader, its lease is
+    /// void.
     pub(crate) fn link_failure(self) -> Duration {
         self.failed
     }

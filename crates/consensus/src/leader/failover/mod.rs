@@ -20,7 +20,8 @@
 //!    another ([`election`]).
 //! 8. **A leader that still commits** resigns if its disk hangs for 5 s, or a majority cannot reach it for 1.5 s,
 //!    provided that the others can serve. Over its disk, it also waits until the sync has run for 16 of theirs
-//!    ([`tenure`]). A node exits if its disk hangs for 60 s in which the others could serve, even slowly ([`decision`]).
+//!    ([`tenure`]). A node exits if its disk hangs for 60 s in which the others could serve, even slowly
+//!    ([`decision`]).
 //! 9. A node that lost its leadership while it was impaired gets no transfer for 10 s, doubling ([`backoff`]).
 //!    Priorities act only by transfer, so they never delay an election.
 //! 10. [`super::assessment`] turns the same reports into problems per voter, for `cluster health`, `can-stop`, `remove`
@@ -32,8 +33,8 @@
 //!
 //! # Words
 //!
-//! Raft's own words keep their meaning: a node *campaigns*, a leader *transfers* leadership, and it *steps down* when it
-//! stops being the leader for any reason. These are the others:
+//! Raft's own words keep their meaning: a node *campaigns*, a leader *transfers* leadership, and it *steps down* when
+//! it stops being the leader for any reason. These are the others:
 //!
 //! | Word | Meaning |
 //! | --- | --- |

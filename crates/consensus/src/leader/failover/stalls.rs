@@ -98,8 +98,9 @@ impl StallTimers {
         self.lacks_cpu = self.pauses.sample(sample.now, sample.election_max);
         self.descriptors.sample(sample.lacks_descriptors.then_some((0, 0)));
         self.disk.sample(sample.running_sync.map(|number| (number, 0)));
-        // A leader is responsible for all of its entries. A follower cannot apply a committed entry until the leader has
-        // confirmed that their logs match. That wait is the leader's stall, and must not count against the follower.
+        // A leader is responsible for all of its entries. A follower cannot apply a committed entry until the leader
+        // has confirmed that their logs match. That wait is the leader's stall, and must not count against the
+        // follower.
         let last_index = sample.last_log.map_or(0, |last| last.index);
         let target = if sample.is_leader { last_index } else { sample.applicable_index };
         self.log.sample((sample.applied_index < target).then_some((sample.applied_index, term)));
@@ -116,8 +117,8 @@ impl StallTimers {
         for (peer, link) in &mut self.links {
             link.sample((sample.leader == Some(*peer)).then_some(self.forwarding.stall));
         }
-        // The leader's stall restarts with each term, and after a silence. A link may have been down for minutes when its
-        // peer is elected or returns, and the lease must not be void before the first new echo has had its time.
+        // The leader's stall restarts with each term, and after a silence. A link may have been down for minutes when
+        // its peer is elected or returns, and the lease must not be void before the first new echo has had its time.
         //
         // The silence must be longer than a gap in the heartbeats. Their connection may stall while a small entry every
         // 750 ms still arrives on another, which is enough to keep openraft's election timeout from expiring.

@@ -23,9 +23,9 @@ pub(super) fn stuck_reason(view: &View<'_>) -> Option<StuckReason> {
 /// Returns whether this node is the leader, has a quorum, and yet applies none of its pending entries.
 ///
 /// Its heartbeats would keep the leader lease valid forever, for example if its followers receive only small packets,
-/// or if it needs its own hung disk for a quorum. The leader cannot determine whether another node would do better, since
-/// the same fault may hide the followers' reports. So it only reports the fact and keeps working, and the followers'
-/// challenge shows whether a majority can do without it.
+/// or if it needs its own hung disk for a quorum. The leader cannot determine whether another node would do better,
+/// since the same fault may hide the followers' reports. So it only reports the fact and keeps working, and the
+/// followers' challenge shows whether a majority can do without it.
 fn commits_nothing(view: &View<'_>) -> bool {
     view.led_term.is_some() && view.own.log_stall >= view.limits.stuck_leader()
 }
@@ -59,8 +59,8 @@ impl Tenure {
 
     /// A leader can commit with either of two faults, so it never becomes stuck:
     ///
-    /// - **Its disk hangs,** and the followers are a quorum without it. They cannot see the fault, but the cluster has no
-    ///   redundancy left, and the leader's unwritten log grows.
+    /// - **Its disk hangs,** and the followers are a quorum without it. They cannot see the fault, but the cluster has
+    ///   no redundancy left, and the leader's unwritten log grows.
     /// - **A majority does not reach it,** so the commands of their clients do not arrive. The followers normally
     ///   challenge it, and get the time for that first. Those before 0.5.0 cannot.
     ///

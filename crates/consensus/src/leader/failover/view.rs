@@ -79,8 +79,8 @@ impl View<'_> {
         self.can_others_serve_on(|_| true)
     }
 
-    /// Like [`Self::can_others_serve`], but counts only the voters with a suitable disk. That of a build before 0.3.0 is
-    /// unknown, and counts.
+    /// Like [`Self::can_others_serve`], but counts only the voters with a suitable disk. That of a build before 0.3.0
+    /// is unknown, and counts.
     pub(super) fn can_others_serve_on(&self, is_suitable: impl Fn(Disk) -> bool) -> bool {
         invariant!(!self.peers.contains_key(&self.id), "a node is not among its own peers");
         let others = Voters::assess(self.voter_sets.clone(), self.peers.clone(), self.catch_up_index, self.limits);

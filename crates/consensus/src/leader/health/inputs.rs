@@ -8,8 +8,8 @@ use crate::raft::progress::Evidence;
 use crate::types::RaftId;
 
 impl StallMonitor {
-    /// Assesses the voters. `catch_up_index` must have been read before the evidence was collected. Without it, only the
-    /// longest log counts as current.
+    /// Assesses the voters. `catch_up_index` must have been read before the evidence was collected. Without it, only
+    /// the longest log counts as current.
     pub(crate) fn health(&self, evidence: Vec<(RaftId, Evidence)>, catch_up_index: Option<u64>) -> ClusterHealth {
         let (raft, limits) = (&self.leadership.raft, self.leadership.limits());
         let index = |known: &Evidence| known.report.as_ref().map_or(known.index, |report| report.applied_index);
