@@ -59,7 +59,7 @@ pub enum ClientCommand {
     /// List locks
     #[command(alias = "list")]
     Ls(ls::LsArgs),
-    /// Show the cluster's health, why locks are slow, and the busiest locks, namespaces and principals
+    /// Show the cluster's health, why locks are slow, and the busiest locks and clients
     #[command(after_help = top::HELP)]
     Top(top::TopArgs),
     /// Keep a durable history of a lock or prefix, and alert if it is overdue or stuck
