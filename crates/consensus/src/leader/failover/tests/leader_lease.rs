@@ -121,7 +121,8 @@ fn lease_is_void_under_an_unresponsive_leader() {
 /// expiring. The gaps must not restart the stall of the link.
 #[test]
 fn lease_is_void_under_an_unresponsive_leader_that_sends_only_occasional_entries() {
-    let (gap, entry): ((u64, &[Fact]), (u64, &[Fact])) = ((700, &[NoEchoes, Silent]), (100, &[NoEchoes, Receives]));
+    let gap: (u64, &[Fact]) = (700, &[NoEchoes, Silent]);
+    let entry: (u64, &[Fact]) = (100, &[NoEchoes, Receives]);
     check(&[("occasional entries", &[gap, entry, gap, entry, gap], Some(700))]);
 }
 
