@@ -267,7 +267,6 @@ fn peer_header_seeds() -> Vec<Vec<u8>> {
 #[path = "../../../tests/fuzz/src/replay.rs"]
 mod replay;
 
-/// Takes longer than 5 s: it replays the whole fuzz corpus, which opens thousands of logs.
 #[test]
 fn fuzz_corpus_replays_without_panic() {
     let fuzz_dir = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/fuzz");

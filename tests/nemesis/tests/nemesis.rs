@@ -81,7 +81,6 @@ fn reports_enough_grants(line: &str) -> bool {
     line.strip_prefix("granted ").and_then(|count| count.parse::<u64>().ok()).is_some_and(|count| count >= GRANTS_MIN)
 }
 
-/// Takes longer than 5 s: it runs real client processes and kills one of them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn history_of_killed_client_passes_checker() -> Result<()> {
     let mut cluster = Cluster::start(ClusterOptions::default()).await?;

@@ -37,7 +37,6 @@ fn closed_pipe_changes_neither_the_exit_status_nor_the_json_file() {
     assert!(json.exists());
 }
 
-/// Takes longer than 5 s: runs several full simulations, each twice.
 #[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {
     let (output, summary) = run_sim(&["--seeds", "6", "--seed", "1", "--steps", "8000"]).unwrap();
@@ -76,7 +75,6 @@ fn seeds_are_deterministic_and_violate_no_invariant() {
     }
 }
 
-/// Takes longer than 5 s: runs a short simulation for each fault.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn cluster_serves_and_reports_faults_that_heartbeats_do_not_reveal() {
@@ -88,7 +86,6 @@ fn cluster_serves_and_reports_faults_that_heartbeats_do_not_reveal() {
     }
 }
 
-/// Takes longer than 5 s: runs five simulations.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn cluster_recovers_in_time_from_a_deaf_leader_and_a_partial_black_hole() {
@@ -138,7 +135,6 @@ fn request_waits_for_reservation_in_some_seed() {
     assert!((4..20).any(is_reached));
 }
 
-/// Takes longer than 5 s: runs full simulations until one fails.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn excessive_clock_drift_is_detected() {
@@ -151,7 +147,6 @@ fn excessive_clock_drift_is_detected() {
     assert!(problems.contains("C11 (log time is monotonic and never ahead of real time)"), "{problems}");
 }
 
-/// Takes longer than 5 s: runs full simulations until one fails.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn disks_that_drop_syncs_are_detected() {
@@ -161,7 +156,6 @@ fn disks_that_drop_syncs_are_detected() {
     assert!(violations_text(&summary).contains("was acknowledged"), "{summary}");
 }
 
-/// Takes longer than 5 s: runs several full simulations.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn disk_pause_does_not_change_leader() {
@@ -195,7 +189,6 @@ fn hold_violations_at_format_level_3_are_detected() {
     }
 }
 
-/// Takes longer than 5 s: runs several full simulations, each twice.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn websocket_holds_keep_guarantees_under_faults() {
@@ -218,7 +211,6 @@ fn passing_cases(args: &str) -> Result<Value> {
     Ok(summary["cases"].clone())
 }
 
-/// Takes longer than 5 s: runs a short simulation twice.
 #[test]
 fn approved_stop_still_counts_after_the_next_node_becomes_sick() {
     let cases = passing_cases(&format!("--seed 14 {NO_RANDOM_FAULTS}")).unwrap();
@@ -341,8 +333,7 @@ fn five_nodes_that_wait_for_a_snapshot_resume_as_soon_as_plain_raft() {
     assert_eq!(cases["compared with plain Raft/plain Raft is as slow"], 1, "{cases}");
 }
 
-/// Takes longer than 5 s: runs a short simulation. One follower has its snapshot seconds before the other, whose
-/// transfer would start over under each new leader.
+/// One follower has its snapshot seconds before the other, whose transfer would start over under each new leader.
 #[test]
 fn followers_behind_a_wrong_mtu_do_not_help_to_replace_a_healthy_leader() {
     let faults = "--persistent mtu-black-hole:follower,mtu-black-hole:follower --backlog snapshot";
@@ -374,7 +365,6 @@ fn node_that_cannot_follow_reports_the_memory_limit_of_the_leader() {
     assert_eq!(cases["checked answers/at the memory limit"], 1, "{cases}");
 }
 
-/// Takes longer than 5 s: runs a short simulation.
 #[test]
 fn spike_on_slow_storage_does_not_replace_the_leader() {
     let scenario = "--voters 3 --round-trip 0 --persistent very-slow-disk:cluster --ask none --once";
@@ -390,7 +380,7 @@ fn majority_cases(seed: u64, rounds: u64, without: &str) -> Result<Value> {
     passing_cases(&format!("--seed {seed} {only_rounds} --rounds {rounds} --without {without}"))
 }
 
-/// Takes longer than 5 s: runs a short simulation. The leader loses its link to one follower, and then its disk.
+/// The leader loses its link to one follower, and then its disk.
 #[test]
 fn followers_replace_a_leader_that_cannot_know_whether_they_could() {
     let cases = majority_cases(22, 3, "closed-ports").unwrap();

@@ -39,7 +39,6 @@ impl StoreBuilder<TypeConfig, LogStore, Applier, (TempDir, DataDir)> for SuiteSt
     }
 }
 
-/// Takes longer than 5 s: it creates and syncs several hundred stores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_store_and_applier_pass_openraft_conformance_suite() {
     Suite::test_all(SuiteStoreBuilder).await.unwrap();

@@ -7,7 +7,6 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::{BackgroundProcess, leasehold, path_with_binary, run};
 
-/// Takes longer than 5 s, which is the delay before a restart.
 #[test]
 fn dev_cluster_prints_variables_restarts_killed_node_and_cleans_up() {
     let mut dev = BackgroundProcess::start(leasehold().args(["dev", "--nodes=3"]));

@@ -27,7 +27,6 @@ fn command_receives_lock_variables_and_determines_exit_code() {
     assert_eq!(cluster.run(["acquire", "a", "--try"]).code, 0, "it was released");
 }
 
-/// Takes longer than 5 s: the command runs for longer than the TTL.
 #[test]
 fn lock_is_renewed_while_command_runs() {
     let cluster = Cluster::start();
@@ -229,7 +228,6 @@ fn leftover_processes_are_terminated_before_wrapper_exits() {
     assert!(!is_alive(run.stdout.trim().parse().unwrap()));
 }
 
-/// Takes longer than 5 s: a lease has to expire.
 #[test]
 fn command_can_exit_gracefully_when_lease_is_expiring() {
     let cluster = Cluster::start();

@@ -116,8 +116,6 @@ fn lock_is_released_only_after_all_descendants_exit() {
 
 /// In Consul #2022, losing the lock killed the intermediate shell, but the command kept running. In Consul #9788, the
 /// command was signaled 90 s after its lock had expired.
-///
-/// Takes longer than 5 s: a lease has to expire.
 #[test]
 fn consul_2022_9788_cluster_outage_kills_descendants_before_lease_expires() {
     let fixture = Fixture::start(Cluster::start_three_nodes(), "6s", SIGNAL_IGNORING_SCRIPT);

@@ -77,7 +77,6 @@ fn shared_holders_run_concurrently_and_permit_limit_is_enforced() {
     }
 }
 
-/// Takes longer than 5 s: it waits for longer than the session's TTL.
 #[test]
 fn closing_session_terminates_command_locked_under_it() {
     let cluster = Cluster::start();

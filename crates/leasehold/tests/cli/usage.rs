@@ -57,7 +57,6 @@ fn usage_errors_exit_64_with_empty_stdout() {
     }
 }
 
-/// Takes longer than 5 s: every subcommand waits for its timeout.
 #[test]
 fn commands_exit_69_promptly_without_cluster() {
     let subcommands = "acquire a | renew 0000000000000001 | release a 1 | release a 1 b 2 | get a | ls | check a 1 | lock a -- true \
@@ -79,7 +78,6 @@ fn commands_exit_69_promptly_without_cluster() {
     }
 }
 
-/// Takes longer than 5 s: every subcommand waits for its timeout.
 #[test]
 fn commands_exit_69_without_quorum() {
     let cluster = Cluster::start_subset(1, 3, &[]);

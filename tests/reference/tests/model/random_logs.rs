@@ -116,8 +116,7 @@ fn report_failure(seed: u64, log: &LogSpec) -> ! {
     )
 }
 
-/// Takes longer than 5 s, because differences show up only in rare combinations and need hundreds of thousands of
-/// commands.
+/// Differences show up only in rare combinations, which need hundreds of thousands of commands.
 #[test]
 fn state_machine_matches_reference_model_on_random_logs() {
     let commands = env_u64("LEASEHOLD_PROPTEST_COMMANDS").unwrap_or(DEFAULT_COMMAND_COUNT);

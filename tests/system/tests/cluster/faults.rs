@@ -17,7 +17,6 @@ const PAUSE_DURATION: Duration = Duration::from_millis(2_500);
 /// deadlock, which occurs about once per 180 grants.
 const FAULT_FREE_GRANT_RANGE: Range<u64> = 200..3_000;
 
-/// Takes longer than 5 s: the workload runs across several leader kills.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_across_leader_kills() -> Result<()> {
     let mut run = TestRun::start("faults", "killed_leaders").await?;
@@ -34,7 +33,6 @@ async fn invariants_hold_across_leader_kills() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C6, C7, C8, C9, C11, C12]).await
 }
 
-/// Takes longer than 5 s: a node is paused for longer than the TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_when_leader_pauses_longer_than_ttl() -> Result<()> {
     let mut run = TestRun::start("faults", "invariants_hold_when_leader_pauses_longer_than_ttl").await?;
@@ -56,7 +54,6 @@ async fn invariants_hold_when_leader_pauses_longer_than_ttl() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C6, C7, C8, C9, C11, C12]).await
 }
 
-/// Takes longer than 5 s: nodes are paused for longer than the TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
     let mut run = TestRun::start("faults", "lease_survives_both_followers_pausing_longer_than_ttl").await?;
@@ -93,7 +90,6 @@ async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
     run.finish(&[C1, C2, C4, C6, C7, C11]).await
 }
 
-/// Takes longer than 5 s: the whole cluster is down for longer than the TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_survive_full_cluster_restart() -> Result<()> {
     let mut run = TestRun::start("faults", "locks_survive_full_cluster_restart").await?;
@@ -141,7 +137,6 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
     run.finish(&[C1, C2, C4, C6, C7, C9, C11]).await
 }
 
-/// Takes longer than 5 s: it runs until the workload has produced every kind of outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_under_load_without_faults() -> Result<()> {
     let run = TestRun::start("faults", "invariants_hold_under_load_without_faults").await?;
@@ -156,7 +151,6 @@ async fn invariants_hold_under_load_without_faults() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C5, C6, C7, C8, C9, C11, C12]).await
 }
 
-/// Takes longer than 5 s: two calls must time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_time_out_without_quorum_and_succeed_after_recovery() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

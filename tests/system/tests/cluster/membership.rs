@@ -30,7 +30,6 @@ async fn wipe_and_rejoin(run: &mut TestRun, id: u64) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: every node loses its data in turn, starting with the leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_nodes_rejoin_under_load() -> Result<()> {
     // Retain so few log entries that a rejoining node needs a snapshot.
@@ -47,7 +46,6 @@ async fn wiped_nodes_rejoin_under_load() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C7, C11]).await
 }
 
-/// Takes longer than 5 s: the whole cluster restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_recovers_when_all_peer_addresses_change() -> Result<()> {
     let mut run = TestRun::start("membership", "cluster_recovers_when_all_peer_addresses_change").await?;
@@ -85,7 +83,6 @@ async fn wait_for_rejection_exit(cluster: &mut Cluster, id: u64, expected_text: 
     Ok(())
 }
 
-/// Takes longer than 5 s: nodes join one at a time.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -116,7 +113,6 @@ async fn cluster_grows_from_one_node_to_five_and_shrinks_to_three() -> Result<()
     Ok(())
 }
 
-/// Takes longer than 5 s: it waits for several nodes to exit.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn unsafe_removal_old_build_and_replaced_data_dir_are_rejected() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

@@ -35,7 +35,6 @@ async fn next_fencing_token(cluster: &Cluster) -> Result<Token> {
     eventually(CLUSTER_TIMEOUT, "a lock is granted and released", grant).await
 }
 
-/// Takes longer than 5 s: it starts two clusters and waits out a grace period.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

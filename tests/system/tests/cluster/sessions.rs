@@ -26,7 +26,6 @@ async fn connect_with_session_ttl(endpoints: Vec<String>, ttl: Duration) -> Resu
     Ok(Client::connect(options).await?)
 }
 
-/// Takes longer than 5 s: a session must outlive its TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -166,7 +165,6 @@ async fn partitioned_client_detects_loss_before_locks_are_regranted() -> Result<
     Ok(())
 }
 
-/// Takes longer than 5 s: two thousand waiters acquire the lock one after another.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_thousand_waiters_are_granted_in_fifo_order() -> Result<()> {
     check_fifo_grants(2_000).await

@@ -22,7 +22,6 @@ fn options_with_tuning(lines: &[&str]) -> ClusterOptions {
     ClusterOptions { tuning: lines.iter().map(ToString::to_string).collect(), ..ClusterOptions::default() }
 }
 
-/// Takes longer than 5 s: nodes are killed and restarted several times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<()> {
     let tuning = ["snapshot-entries = 20", "keep-entries = 10000000", "checkpoint-interval = \"10ms\""];
@@ -47,8 +46,6 @@ async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<(
 
 /// If a run ends right after a snapshot, the logs contain no entries for the checker to replay. That normally happens
 /// in one run in a hundred; with these settings it happens in two runs out of three.
-///
-/// Takes longer than 5 s: the workload must write enough for a snapshot.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn checker_has_entries_to_replay_when_snapshot_covers_whole_log() -> Result<()> {
     let name = "checker_has_entries_to_replay_when_snapshot_covers_whole_log";
@@ -58,8 +55,6 @@ async fn checker_has_entries_to_replay_when_snapshot_covers_whole_log() -> Resul
 }
 
 /// openraft stops a node whose snapshot build fails, so the build must wait for a free file descriptor instead.
-///
-/// Takes longer than 5 s: the workload must write enough for two snapshots.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_out_of_file_descriptors_survives_and_snapshots_later() -> Result<()> {
     let tuning = ["snapshot-entries = 40", "keep-entries = 10000000"];
@@ -87,7 +82,6 @@ async fn node_out_of_file_descriptors_survives_and_snapshots_later() -> Result<(
     run.finish(&[C1, C2, C4, C11]).await
 }
 
-/// Takes longer than 5 s: the other nodes must get far enough ahead.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lagging_node_catches_up_from_snapshot() -> Result<()> {
     let tuning = ["snapshot-entries = 30", "keep-entries = 5"];

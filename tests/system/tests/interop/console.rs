@@ -11,7 +11,6 @@ use leasehold_testkit::third_party::{Program, tools};
 const PASSWORD: &str = "of-the-operators";
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Takes longer than 5 s: it creates ten thousand locks with waiters and starts a browser.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn console_finds_and_force_releases_most_contended_lock() -> Result<()> {
     let Some(browser) = tools::find_browser()? else { return Ok(()) };

@@ -67,7 +67,6 @@ fn find_dapr_python() -> Result<Option<Launcher>> {
     tools::find_python(&["dapr.clients", "dapr.aio.clients"])
 }
 
-/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_sdk_passes_behavior_suite_on_every_node() -> Result<()> {
     let Some(python) = find_dapr_python()? else { return Ok(()) };
@@ -81,7 +80,6 @@ async fn python_sdk_passes_behavior_suite_on_every_node() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: the leader is killed under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mutual_exclusion_holds_across_leader_kill() -> Result<()> {
     let Some(python) = find_dapr_python()? else { return Ok(()) };
@@ -102,7 +100,6 @@ async fn mutual_exclusion_holds_across_leader_kill() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: each node is killed in turn under load.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn real_sidecar_fails_over_when_its_node_is_killed() -> Result<()> {
     let (Some(daprd), Some(python)) = (tools::find_daprd(), find_dapr_python()?) else { return Ok(()) };
@@ -238,7 +235,6 @@ async fn commit_abandoned_acquire(cluster: &mut Cluster, behavior: ClientBehavio
     Ok(written.is_ok() && lock.last_lost() == v1::LossReason::Cancelled)
 }
 
-/// Takes longer than 5 s: a call must time out.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn abandoned_acquire_that_commits_late_leaves_no_lock() -> Result<()> {
     let _permit = acquire_cluster_permit().await;

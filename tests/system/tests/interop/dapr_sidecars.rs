@@ -82,7 +82,6 @@ async fn wait_for_grants(program: &Program, situation: &str) -> Result<()> {
     eventually(WORKLOAD_TIMEOUT, situation, has_progressed).await.with_context(|| program.diagnostics())
 }
 
-/// Takes longer than 5 s: the balancer needs several seconds to leave a hung node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn documented_component_survives_hung_and_killed_nodes_without_a_false_denial() -> Result<()> {

@@ -183,46 +183,39 @@ async fn run_behavior_suite(library: Option<LockLibrary>) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redis_py_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::redis_py()?).await
 }
 
-/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn npm_redlock_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::redlock()?).await
 }
 
-/// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn redsync_and_redislock_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::redsync()?).await
 }
 
-/// Takes longer than 5 s: Go programs run against each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn dapr_redis_lock_component_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::dapr_redis_lock()?).await
 }
 
-/// Takes longer than 5 s: a JVM starts for each node, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn spring_integration_and_shedlock_are_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::java()?).await
 }
 
-/// Takes longer than 5 s: locks must outlive the watchdog's TTL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn redisson_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::redisson()?).await
 }
 
-/// Takes longer than 5 s: leases must expire on each node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn laravel_is_compatible_on_every_node() -> Result<()> {
     run_behavior_suite(LockLibrary::laravel()?).await
@@ -230,8 +223,6 @@ async fn laravel_is_compatible_on_every_node() -> Result<()> {
 
 /// Features that are documented as requiring a policy work once it is set. The behavior suites check that they are
 /// rejected without it.
-///
-/// Takes longer than 5 s: several libraries start, and leases must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     let libraries = [LockLibrary::redis_py()?, LockLibrary::java()?, LockLibrary::laravel()?];
@@ -251,7 +242,7 @@ async fn policy_gated_features_work_when_policy_is_enabled() -> Result<()> {
     Ok(())
 }
 
-/// Each program prints a line for every call that raised the error. Takes longer than 5 s: it starts every library.
+/// Each program prints a line for every call that raised the error.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn every_library_raises_a_rejection_and_does_not_resend_the_command() -> Result<()> {
@@ -277,7 +268,6 @@ async fn every_library_raises_a_rejection_and_does_not_resend_the_command() -> R
     Ok(())
 }
 
-/// Takes longer than 5 s: a command waits for a leader.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn laravel_does_not_mistake_an_outage_for_a_held_lock() -> Result<()> {
     let Some(laravel) = LockLibrary::laravel()? else { return Ok(()) };
@@ -290,8 +280,6 @@ async fn laravel_does_not_mistake_an_outage_for_a_held_lock() -> Result<()> {
 }
 
 /// With every library, the password selects the namespace. Clients without a password are rejected.
-///
-/// Takes longer than 5 s: it starts every library, in four languages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn password_selects_namespace_for_every_library() -> Result<()> {
@@ -324,7 +312,6 @@ async fn password_selects_namespace_for_every_library() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: the leader is killed while programs in four languages contend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<()> {
@@ -334,7 +321,6 @@ async fn mutual_exclusion_holds_across_libraries_during_leader_kill() -> Result<
     run_contention_test(programs, 3, kill_and_restart_leader).await
 }
 
-/// Takes longer than 5 s: nodes are killed and restarted while programs in four languages contend.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn libraries_fail_over_through_sentinel() -> Result<()> {
@@ -347,8 +333,6 @@ async fn libraries_fail_over_through_sentinel() -> Result<()> {
 }
 
 /// The program checks its hold counts, and that `RFencedLock` returns the tokens that the native API reports.
-///
-/// Takes longer than 5 s: Redisson leaves a frozen node only after its timeouts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn redisson_keeps_hold_counts_while_leaders_are_killed_and_frozen() -> Result<()> {

@@ -246,8 +246,6 @@ async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = 
 }
 
 /// Validates the premise of the comparison: two Redis servers return the same replies, regardless of machine load.
-///
-/// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn two_redis_servers_return_identical_replies() -> Result<()> {
@@ -264,14 +262,11 @@ async fn two_redis_servers_return_identical_replies() -> Result<()> {
 }
 
 /// Every commit runs the same sequences. The slow tests add a random one.
-///
-/// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn single_node_replies_match_redis() -> Result<()> {
     compare_with_nodes("single_node_replies_match_redis", 1, 1..=SEED_COUNT).await
 }
 
-/// Takes longer than 5 s: it sends thousands of commands to two servers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn three_node_cluster_replies_match_redis() -> Result<()> {

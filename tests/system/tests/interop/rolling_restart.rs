@@ -112,7 +112,6 @@ async fn wait_for_reply(server: &RedisServer, command: &[&str], is_expected: imp
     eventually(WORKLOAD_TIMEOUT, &format!("the expected reply to {command:?}"), reply).await
 }
 
-/// Takes longer than 5 s: nine restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn redisson_has_no_failed_call_and_leaves_no_lock() -> Result<()> {
@@ -129,7 +128,6 @@ async fn redisson_has_no_failed_call_and_leaves_no_lock() -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: nine restarts, and the same number of failovers on Redis.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn other_libraries_have_no_more_errors_than_on_redis() -> Result<()> {

@@ -115,7 +115,6 @@ fn check_grpcurl(ca_file: &Path, address: &str) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: it starts a browser and programs in three languages.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn third_party_clients_and_browser_work_with_tls_only_node() -> Result<()> {

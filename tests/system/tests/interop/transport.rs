@@ -6,13 +6,11 @@ use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_testkit::third_party::tools;
 use tokio::process::Command;
 
-/// Takes longer than 5 s: it runs every scenario in every language.
 #[tokio::test]
 async fn all_clients_pass_transport_suite() -> Result<()> {
     run_suite(&[]).await
 }
 
-/// Takes longer than 5 s: it restarts nodes eleven times for every language.
 #[tokio::test]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn all_clients_survive_restarts() -> Result<()> {

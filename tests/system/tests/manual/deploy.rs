@@ -142,7 +142,6 @@ fn run_script(name: &str, arguments: &[&str]) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: it bootstraps a cluster and replaces each node twice.
 #[test]
 fn pods_start_in_parallel_and_survive_rolling_replacement() -> Result<()> {
     run_script("pods", &[])

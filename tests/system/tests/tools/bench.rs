@@ -69,7 +69,6 @@ fn assert_measured(report: &Value, operations: &[&str]) {
     }
 }
 
-/// Takes longer than 5 s: it starts a cluster and benchmarks it for several seconds.
 #[test]
 fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
     let _alone = MACHINE.blocking_write();
@@ -89,7 +88,6 @@ fn uncontended_bench_on_three_nodes_leaves_no_locks_or_sessions() {
     assert_no_locks_or_sessions(&cluster);
 }
 
-/// Takes longer than 5 s: each workload runs for at least a second.
 #[test]
 fn every_workload_reports_results_and_cleans_up() {
     let _alone = MACHINE.blocking_write();
@@ -203,21 +201,20 @@ fn compare_rejects_invalid_options() {
     }
 }
 
-/// Takes longer than 5 s: two servers are benchmarked in turn. Requires no external programs.
+/// Requires no external programs.
 #[test]
 fn compare_measures_unary_calls_against_no_op_grpc_server() {
     let _alone = MACHINE.blocking_write();
     run_and_check_comparison(&["grpc"], "--unary --connections 1");
 }
 
-/// Takes longer than 5 s: five systems are benchmarked in turn. Requires no external programs.
+/// Requires no external programs.
 #[test]
 fn compare_measures_other_apis_and_disk_against_native_stream() {
     let _alone = MACHINE.blocking_write();
     run_and_check_comparison(&["dapr-grpc", "dapr-http", "hold", "redis-door", "disk"], "--connections 2");
 }
 
-/// Takes longer than 5 s: it starts two clusters and benchmarks each for several seconds.
 #[test]
 fn compare_runs_systems_in_rounds_and_removes_their_data() {
     let _alone = MACHINE.blocking_write();

@@ -83,7 +83,7 @@ fn takeovers(progress: &str) -> u64 {
     progress.lines().rev().find_map(number).unwrap_or_default()
 }
 
-/// Takes longer than 5 s: takeovers are reported every 10 s. The zoo has the bounds for a run with all faults.
+/// The zoo has the bounds for a run with all faults.
 #[test]
 fn bank_example_loses_money_unless_it_is_fenced() {
     let run_worker = |worker: &str| {
@@ -107,8 +107,7 @@ fn bank_example_loses_money_unless_it_is_fenced() {
     }
 }
 
-/// Takes longer than 5 s: takeovers are reported every 10 s. A successor can exist only if the other loops of the one copy
-/// keep running.
+/// A successor can exist only if the other loops of the one copy keep running.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn each_group_is_attacked_or_listed_with_its_reason() {
@@ -138,7 +137,6 @@ fn each_group_is_attacked_or_listed_with_its_reason() {
     assert!(report["advice"].to_string().contains("add --exclude daily"), "{report}");
 }
 
-/// Takes longer than 5 s: takeovers are reported every 10 s.
 #[test]
 fn idle_leader_does_not_pass_however_busy_it_looks() {
     let program = ["leasehold", "lock", "jobs", "--", "sh", "-c", "while sleep 0.02; do echo alive | tee -a log; done"];
@@ -149,8 +147,8 @@ fn idle_leader_does_not_pass_however_busy_it_looks() {
     assert!(report["advice"].to_string().contains("make the holder work continuously"), "{report}");
 }
 
-/// Takes longer than 5 s: each takeover takes over a second. The leader checks its lock right before the fence, so it
-/// gets that far only while it has not learned of the force-release. It prints nothing, and releases the lock.
+/// The leader checks its lock right before the fence, so it gets that far only while it has not learned of the
+/// force-release. It prints nothing, and releases the lock.
 #[test]
 fn leader_passes_once_its_fence_has_rejected_three_stale_holders() {
     let script = "
@@ -176,7 +174,6 @@ with Locks().lock('jobs') as lock:
     assert!(output.contains("held until a fault") && output.ends_with("PASSED: the check succeeded\n"), "{output}");
 }
 
-/// Takes longer than 5 s: the wait for the first grant lasts for 30 s.
 #[test]
 fn duration_starts_at_the_first_grant_which_is_not_awaited_forever() {
     let workspace = Workspace::new();
@@ -190,7 +187,6 @@ fn duration_starts_at_the_first_grant_which_is_not_awaited_forever() {
     assert!(never.stdout.contains("if it starts slowly, raise --duration"), "{never:?}");
 }
 
-/// Takes longer than 5 s: a deadlock must last for ten times as long as a hold.
 #[test]
 fn deadlock_fails_the_run_even_without_faults() {
     let script = "
@@ -221,8 +217,7 @@ fn sigterm_reaches_only_the_main_process() {
     assert!(output.ends_with("PASSED: the check succeeded, but no fault was injected\n"), "{output}");
 }
 
-/// Takes longer than 5 s: it injects every other fault. `leasehold lock` uses discovery, so its lease expires only if that
-/// does not lead it around the isolation.
+/// `leasehold lock` uses discovery, so its lease expires only if discovery does not lead it around the isolation.
 #[test]
 #[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn correct_program_keeps_its_data_under_every_fault() {
@@ -254,7 +249,6 @@ fn correct_program_keeps_its_data_under_every_fault() {
     assert_eq!(workspace.pids(), [0; 0]);
 }
 
-/// Takes longer than 5 s: the faults hit the copies in random order.
 #[test]
 fn holder_is_identified_on_every_api() {
     if !has_python() {
@@ -296,7 +290,6 @@ fn no_process_survives_the_tool_even_if_it_is_frozen() {
     }
 }
 
-/// Takes longer than 5 s: only a run that lasts for its whole duration exits with its verdict.
 #[test]
 fn concurrent_runs_exit_with_their_verdicts_and_cap_endless_output() {
     // Reading endless output takes a whole core from the other tests, so only one run prints it.

@@ -333,7 +333,6 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Takes longer than 5 s: it syncs and crashes hundreds of logs.
 #[tokio::test]
 async fn acknowledged_data_survives_crash_or_open_fails_with_path() {
     for seed in 0..RUNS {

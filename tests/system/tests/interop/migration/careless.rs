@@ -393,7 +393,7 @@ async fn check_sequences(default_seeds: Range<u64>) -> Result<Counts> {
     Ok(totals)
 }
 
-/// Takes longer than 5 s: each sequence starts its own servers. `tests/run evidence moves` runs 300.
+/// `tests/run evidence moves` runs 300 sequences.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn careless_operator_causes_no_overlap_no_loss_and_no_falling_token() -> Result<()> {
     let totals = check_sequences(0..3).await?;
@@ -412,7 +412,6 @@ async fn careless_operator_causes_no_overlap_no_loss_and_no_falling_token() -> R
     Ok(())
 }
 
-/// Takes longer than 5 s: it starts the proxy many times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn starting_proxy_never_leads_to_a_cluster_that_was_not_prepared() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -432,7 +431,6 @@ async fn starting_proxy_never_leads_to_a_cluster_that_was_not_prepared() -> Resu
     Ok(())
 }
 
-/// Takes longer than 5 s: it moves a lock, and restarts the proxy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn proxy_never_leads_to_a_redis_that_is_reopened_after_the_move() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
@@ -457,7 +455,7 @@ async fn proxy_never_leads_to_a_redis_that_is_reopened_after_the_move() -> Resul
     Ok(())
 }
 
-/// Shows that the checks can fail: with this flag, the commands leave Redis open. Takes longer than 5 s, as above.
+/// Shows that the checks can fail: with this flag, the commands leave Redis open.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn sequences_without_the_closing_of_redis_violate_every_check() -> Result<()> {

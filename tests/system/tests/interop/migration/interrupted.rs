@@ -101,7 +101,6 @@ impl Servers {
     }
 }
 
-/// Takes longer than 5 s: ten large copies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn second_run_completes_an_interrupted_copy() -> Result<()> {

@@ -65,7 +65,6 @@ impl Workload {
     }
 }
 
-/// Takes longer than 5 s: the clients reconnect after each move.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn alternating_moves_keep_locks_exclusive_and_tokens_rising() -> Result<()> {

@@ -44,7 +44,6 @@ async fn longest_gap(proxy: &str, is_done: &AtomicBool) -> Result<Duration> {
     anyhow::bail!("the lock cannot be renewed")
 }
 
-/// Takes longer than 5 s: each move scans a million keys three times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence libraries"]
 async fn locks_beside_a_large_cache_move_from_a_distance() -> Result<()> {

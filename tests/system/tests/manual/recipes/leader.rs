@@ -158,7 +158,6 @@ fn recipe_blocks() -> Result<[String; 3]> {
     Ok([recipe.next_block("sql")?, recipe.next_block("python")?, reference.next_block("ts")?])
 }
 
-/// Takes longer than 5 s: it includes an outage, and the locks of paused or killed replicas must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()> {
     let [table, program, _] = recipe_blocks()?;
@@ -179,7 +178,6 @@ async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()
     wait_for_leader_write(&dev, &database, last).await.map(drop)
 }
 
-/// Takes longer than 5 s: it includes an outage, and the lock of a paused replica must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn typescript_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()> {
     let [.., program] = recipe_blocks()?;

@@ -58,7 +58,6 @@ async fn celery_beat_runs_on_one_host_and_fails_over() -> Result<()> {
     wait_for_first_to_print(&hosts, "the task is sent").await.map(drop)
 }
 
-/// Takes longer than 5 s: the lock of a killed program must expire.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apscheduler_runs_on_one_host_and_stops_when_lock_is_lost() -> Result<()> {
     let mut recipe = Recipe::read(SCHEDULER_HEADING)?;

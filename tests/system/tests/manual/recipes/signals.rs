@@ -149,13 +149,11 @@ async fn interrupt_every_recipe(signal: Signal) -> Result<()> {
     Ok(())
 }
 
-/// Takes longer than 5 s: runs ten programs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_recipe_frees_its_lock_early_after_sigint() -> Result<()> {
     interrupt_every_recipe(Signal::INT).await
 }
 
-/// Takes longer than 5 s: runs ten programs.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_recipe_frees_its_lock_early_after_sigterm() -> Result<()> {
     interrupt_every_recipe(Signal::TERM).await

@@ -98,7 +98,6 @@ async fn bootstrap_cluster(deployment: &mut Deployment) -> Result<()> {
     deployment.wait_until_healthy().await.map(drop)
 }
 
-/// Takes longer than 5 s: nodes are restarted many times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence runbooks"]
 async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
@@ -106,7 +105,6 @@ async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
     run_all_runbooks(Deployment::new()?, read_runbooks(DEPLOYMENT_PAGE)?.into_iter()).await
 }
 
-/// Takes longer than 5 s: it runs many failure scenarios.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence runbooks"]
 async fn failure_recovery_runbooks_succeed() -> Result<()> {
@@ -117,7 +115,6 @@ async fn failure_recovery_runbooks_succeed() -> Result<()> {
     run_all_runbooks(deployment, runbooks).await
 }
 
-/// Takes longer than 5 s: all nodes are restarted six times.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence runbooks"]
 async fn tls_and_secret_rotation_runbooks_succeed() -> Result<()> {

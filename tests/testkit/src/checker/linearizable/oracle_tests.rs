@@ -102,7 +102,6 @@ fn random_history(random: &mut StdRng) -> Vec<TimedOperation> {
     intervals
 }
 
-/// Takes longer than 5 s: checks 20,000 histories with a search that has no memoization.
 #[test]
 fn search_agrees_with_stateright_on_short_histories() {
     let mut counts = [0, 0];
