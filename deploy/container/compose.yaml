@@ -15,7 +15,7 @@
 # The image is built once, for the first node. The others find it there, and in no registry.
 
 x-node: &node
-  image: leasehold:0.5.0
+  image: leasehold:0.6.0
   pull_policy: never
   command:
   - serve

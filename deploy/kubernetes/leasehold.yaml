@@ -149,7 +149,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
       - name: leasehold
-        image: leasehold:0.5.0
+        image: leasehold:0.6.0
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false
