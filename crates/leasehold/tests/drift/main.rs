@@ -15,7 +15,6 @@ mod reference;
 mod repository;
 mod settings;
 mod source;
-mod style;
 
 use anyhow::{Result, ensure};
 

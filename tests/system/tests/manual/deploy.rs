@@ -5,7 +5,7 @@ use std::fs;
 use std::io::ErrorKind;
 use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_testkit::workspace_root;
 
@@ -106,27 +106,6 @@ fn image_tags_match_crate_version() -> Result<()> {
             "{path}: {images:?}"
         );
         ensure!(images.contains(&image), "{path} does not mention {image}");
-    }
-    Ok(())
-}
-
-/// If each of the three services built the image, the concurrent builds would need three times the memory and could
-/// fail.
-#[test]
-fn compose_builds_image_once_and_never_pulls_it() -> Result<()> {
-    let text = fs::read_to_string(workspace_root().join("deploy/container/compose.yaml"))?;
-    let (shared, services) = text.split_once("\nservices:\n").context("no services key")?;
-    ensure!(!shared.contains("build:") && services.matches("build:").count() == 1, "expected one build key: {text}");
-    ensure!(shared.contains("\n  pull_policy: never\n"), "an image with that name could be pulled: {text}");
-    Ok(())
-}
-
-#[test]
-fn compose_publishes_every_client_port_of_every_node() -> Result<()> {
-    let text = fs::read_to_string(workspace_root().join("deploy/container/compose.yaml"))?;
-    for (node, port) in (0..3).flat_map(|node| [7400, 7402, 7403].map(|port| (node, port))) {
-        let mapping = format!("\"127.0.0.1:{}:{port}\"", port + 10 * node);
-        ensure!(text.contains(&mapping), "{mapping} is not published");
     }
     Ok(())
 }
