@@ -28,8 +28,12 @@ async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<(
     let name = "invariants_hold_when_killed_during_snapshot_or_checkpoint";
     let mut run = TestRun::start_with("files", name, options_with_tuning(&tuning)).await?;
     let mut rng = StdRng::seed_from_u64(run.seed());
+    // Each start opens a new log segment, so a node purges its log after two restarts. One node is spared, because the
+    // checker needs a complete log to find a lost write (C6).
+    let mut victims = run.cluster.ids();
+    victims.remove(rng.random_range(0..victims.len()));
     for _ in 0..6 {
-        let victim = rng.random_range(1..=3);
+        let victim = victims[rng.random_range(0..victims.len())];
         let fault = run.begin_fault("kill -9", Some(victim));
         let before = file_sizes(&run.cluster.node(victim).data_dir().join("snapshots"));
         let is_writing =
