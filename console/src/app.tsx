@@ -82,7 +82,7 @@ function SearchBox() {
       <input
         id="find"
         type="search"
-        placeholder="Find a lock"
+        placeholder="Lock name prefix"
         aria-label="Find locks by name prefix"
         autocomplete="off"
         spellcheck={false}

@@ -13,7 +13,7 @@ export const VIEWS: [View, string][] = [
 ];
 
 const SHORTCUTS = [
-  ["/", "Find a lock"],
+  ["/", "Find locks by name prefix"],
   ["↓ ↑  or  j k", "Move through the list"],
   ["← →", "Move through the focused chart"],
   ["Enter", "Open"],

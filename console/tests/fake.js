@@ -439,6 +439,9 @@ const SCENARIOS = {
       addHold(`${name.slice(0, 200)} waits`, [name], (at + 1) * MINUTE_MS);
     });
   },
+  pods() {
+    addHold("application@billing-reconciliation-worker-europe-west-7d9f8c6b5d-x2k4p:4121", ["ledger/close"], MINUTE_MS);
+  },
   many() {
     night();
     for (let at = 0; at < 10_000; at++) {

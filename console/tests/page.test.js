@@ -83,6 +83,17 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await page.until(".holder", "clerk@bill-1:12");
   });
 
+  test("a pod name gets the space that its neighbors do not use", async (context) => {
+    const page = await openScenario(context, "pods", "#view=sessions");
+    const measure = (selector, size) => page.evaluate(`document.querySelector('${selector}').${size}`);
+    await page.until(".sessions tbody", "reconciliation");
+    assert.equal(await measure(".sessions th bdi", "offsetHeight"), await measure(".sessions td bdi", "offsetHeight"));
+    await page.evaluate(`location.hash = "#view=overview"`);
+    await page.until(card("Longest held"), "reconciliation");
+    await page.until(card("Tracked locks"), "No locks are tracked");
+    assert.ok((await measure(card("Longest held"), "offsetWidth")) > (await measure(card("Contended locks"), "offsetWidth")) + 1);
+  });
+
   test("a sick node is marked, and shows its problem", async (context) => {
     const page = await openScenario(context, "sick", "#view=cluster");
     const text = await page.until(".nodes .sick", "Node 2", "sick", "does not complete writes", "check its volume");

@@ -68,7 +68,7 @@ function SearchBox() {
    navigate({ namespace: await findNamespace(text), lock: text });
  };
  return (h("form", { role: "search", onSubmit: open },
-  h("input", { id: "find", type: "search", placeholder: "Find a lock", "aria-label": "Find locks by name prefix", autocomplete: "off", spellcheck: false, maxLength: 512, value: text, onInput: (e) => setText(e.currentTarget.value) }),
+  h("input", { id: "find", type: "search", placeholder: "Lock name prefix", "aria-label": "Find locks by name prefix", autocomplete: "off", spellcheck: false, maxLength: 512, value: text, onInput: (e) => setText(e.currentTarget.value) }),
   h("kbd", null, "/")));
 }
 function SignOutButton() {

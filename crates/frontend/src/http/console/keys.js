@@ -12,7 +12,7 @@ export const VIEWS = [
  ["cluster", "Cluster"],
 ];
 const SHORTCUTS = [
- ["/", "Find a lock"],
+ ["/", "Find locks by name prefix"],
  ["↓ ↑  or  j k", "Move through the list"],
  ["← →", "Move through the focused chart"],
  ["Enter", "Open"],
