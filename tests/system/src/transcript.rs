@@ -14,7 +14,8 @@
 
 use std::collections::HashMap;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
+use leasehold_markdown::{CodeBlock, code_blocks};
 
 /// Which terminal a block belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -51,32 +52,23 @@ pub enum Block {
 }
 
 /// Parses the command and output blocks of a page.
-pub fn parse_blocks(page: &str) -> Result<Vec<Block>> {
-    let mut blocks = Vec::new();
-    let mut lines = page.lines().enumerate();
-    while let Some((start, line)) = lines.next() {
-        let Some(info) = line.strip_prefix("```") else { continue };
-        let mut text = String::new();
-        let end = loop {
-            let (at, line) = lines.next().with_context(|| format!("the block of line {} has no end", start + 1))?;
-            if line == "```" {
-                break at;
-            }
-            text.push_str(line);
-            text.push('\n');
-        };
-        let words: Vec<&str> = info.split_whitespace().collect();
+#[must_use]
+pub fn parse_blocks(page: &str) -> Vec<Block> {
+    let parse = |CodeBlock { language, text: lines, line_range, .. }| {
+        let words: Vec<&str> = language.split_whitespace().collect();
         let terminal = if words.contains(&"second") { Terminal::Second } else { Terminal::First };
-        match words.first() {
-            Some(&"sh") => {
-                let may_retry = words.contains(&"again");
-                blocks.push(Block::Commands { lines: text, terminal, may_retry, line: start + 1 });
-            }
-            Some(&"text") => blocks.push(Block::Output { lines: text, terminal, line_range: (start + 1, end + 1) }),
-            _ => {}
+        match *words.first()? {
+            "sh" => Some(Block::Commands {
+                lines,
+                terminal,
+                may_retry: words.contains(&"again"),
+                line: *line_range.start(),
+            }),
+            "text" => Some(Block::Output { lines, terminal, line_range: line_range.into_inner() }),
+            _ => None,
         }
-    }
-    Ok(blocks)
+    };
+    code_blocks(page).into_iter().filter_map(parse).collect()
 }
 
 /// A two-way mapping between the ids on a page and the ids in the current run.
@@ -215,13 +207,12 @@ mod tests {
     #[test]
     fn blocks_are_parsed_with_kind_and_terminal() {
         let page = "A page.\n```sh\na\nb\n```\nText\n```text\nout\n```\n```rust\nx\n```\n```sh second again\nc\n```\n";
-        let blocks = parse_blocks(page).unwrap();
+        let blocks = parse_blocks(page);
         assert_eq!(blocks.len(), 3);
         let commands = Block::Commands { lines: "a\nb\n".into(), terminal: Terminal::First, may_retry: false, line: 2 };
         assert_eq!(blocks[0], commands);
         assert_eq!(blocks[1], Block::Output { lines: "out\n".into(), terminal: Terminal::First, line_range: (7, 9) });
         assert!(matches!(blocks[2], Block::Commands { terminal: Terminal::Second, may_retry: true, .. }));
-        assert!(super::parse_blocks("```sh\na\n").is_err());
     }
 
     #[test]

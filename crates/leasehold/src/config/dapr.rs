@@ -245,8 +245,9 @@ mod tests {
         struct ExampleConfig {
             dapr: FileDapr,
         }
-        let page = include_str!("../../../../docs/dapr.md");
-        let block = page.split("```toml\n").nth(1).unwrap().split("```").next().unwrap();
+        let page = include_str!("../../../../docs/reference/http.md");
+        let blocks = leasehold_markdown::code_blocks(page);
+        let block = &blocks.iter().find(|block| block.language == "toml").unwrap().text;
         let options = toml::from_str::<ExampleConfig>(block).unwrap().dapr.resolve(None, &mut Vec::new()).unwrap();
         assert_eq!((options.stores.len(), options.tokens.len(), options.listeners.len()), (1, 1, 1));
     }

@@ -5,6 +5,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use leasehold_markdown::code_blocks;
+
 use crate::access::{SecuredCluster, temp_file_with};
 use crate::support::{Cluster, RunOutput, path_with_binary, run};
 
@@ -13,8 +15,8 @@ const CONCEPTS_PAGE: &str = include_str!("../../../../docs/concepts.md");
 
 /// Runs the first block of commands after `heading` in the cluster's directory, which also stands for /etc.
 fn run_section(cluster: &Cluster, page: &str, heading: &str) -> RunOutput {
-    let section = page.split_once(&format!("# {heading}\n")).unwrap().1;
-    let commands = section.split_once("```sh\n").unwrap().1.split_once("```").unwrap().0.replace("/etc/", "");
+    let block = code_blocks(page).into_iter().find(|block| block.heading == heading && block.language == "sh");
+    let commands = block.unwrap().text.replace("/etc/", "");
     let (settings, mut shell) = (cluster.command([]), Command::new("sh"));
     shell.args(["-ec", &commands]).current_dir(cluster.dir.path()).env_clear();
     shell.envs(settings.get_envs().filter_map(|(name, value)| Some((name, value?))));

@@ -286,8 +286,9 @@ fn redis_that_cannot_save_or_close_its_user_needs_a_manual_cut() {
 fn documented_permissions_are_enough() {
     let Some(mut it) = Move::start(&[], "") else { return };
     let page = include_str!("../../../../docs/reference/redis.md");
-    let rules = page.split("```text\n~*").nth(1).unwrap().split("\n```").next().unwrap().replace('\n', " ");
-    assert_eq!(it.pair.redis(&format!("ACL SETUSER mover on >word ~*{rules}")), "OK");
+    let block = leasehold_markdown::code_blocks(page).into_iter().find(|block| block.text.starts_with("~*"));
+    let rules = block.unwrap().text.trim_end().replace('\n', " ");
+    assert_eq!(it.pair.redis(&format!("ACL SETUSER mover on >word {rules}")), "OK");
     it.pair.redis("HSET lock:b thread 2");
     it.pair.redis("EXPIRE lock:b 600");
     it.pair.redis_address.insert_str(0, "mover:word@");

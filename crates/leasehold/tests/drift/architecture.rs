@@ -2,9 +2,9 @@
 //! are checked in `citations.rs`.
 
 use anyhow::Result;
+use leasehold_markdown::{inline_code, prose_lines};
 
 use crate::ensure_no_problems;
-use crate::page::{inline_code, prose_lines};
 use crate::repository::{CHECKOUT, Repository};
 
 const PAGE_PATH: &str = "ARCHITECTURE.md";
@@ -25,9 +25,7 @@ fn find_problems(repository: &Repository) -> Vec<String> {
     for (number, line) in prose_lines(page) {
         let missing = |path: &&str| is_repo_dir(path) && !repository.has_path_suffix(path.trim_end_matches('/'));
         let missing = inline_code(line).into_iter().filter(missing);
-        problems.extend(
-            missing.map(|path| format!("{PAGE_PATH}:{number}: {path} is not there: name what has taken its place")),
-        );
+        problems.extend(missing.map(|path| format!("{PAGE_PATH}:{number}: {path} does not exist: update the path")));
     }
     let crate_name = |path: &String| {
         let below = path.strip_prefix("crates/").or_else(|| path.strip_prefix("tests/"))?;
@@ -38,7 +36,7 @@ fn find_problems(repository: &Repository) -> Vec<String> {
     };
     let unmentioned = repository.0.keys().filter_map(crate_name).filter(|name| !is_mentioned(name));
     problems
-        .extend(unmentioned.map(|name| format!("{PAGE_PATH}:1: the crate `{name}` is not named: say what it is for")));
+        .extend(unmentioned.map(|name| format!("{PAGE_PATH}:1: the crate `{name}` is missing: describe its purpose")));
     problems
 }
 

@@ -1,9 +1,9 @@
 //! Checks that links in the documentation point to existing files and headings.
 
 use anyhow::Result;
+use leasehold_markdown::prose_lines;
 
 use crate::ensure_no_problems;
-use crate::page::prose_lines;
 use crate::repository::{CHECKOUT, Repository};
 
 /// Returns the anchors that GitHub generates for the headings of a page.
@@ -40,11 +40,11 @@ fn check_link(repository: &Repository, page: &str, link: &str) -> Option<String>
     }
     let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
     let Some(target) = resolve_link(page, file).filter(|path| repository.has_path(path)) else {
-        return Some(format!("the link {link} leads nowhere: name the file that has it now"));
+        return Some(format!("the target of the link {link} does not exist: update the path"));
     };
     let has_anchor =
         anchor.is_empty() || heading_anchors(repository.file_text(&target)).iter().any(|valid| valid == anchor);
-    (!has_anchor).then(|| format!("{target} has no heading for #{anchor}: link to one that it has"))
+    (!has_anchor).then(|| format!("{target} has no heading for #{anchor}: update the anchor"))
 }
 
 fn find_problems(repository: &Repository) -> Vec<String> {

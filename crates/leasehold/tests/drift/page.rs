@@ -1,20 +1,4 @@
-//! Extracts human-readable text from files: the parts of a Markdown page, and the comments in source code.
-
-/// Returns the numbered lines of a page. Lines in fenced blocks are returned empty.
-pub(crate) fn prose_lines<'a>(page: &'a str) -> Vec<(usize, &'a str)> {
-    let mut is_fenced = false;
-    let unfenced = |(number, line): (usize, &'a str)| {
-        let is_fence = line.trim_start().starts_with("```");
-        is_fenced ^= is_fence;
-        (number, if is_fenced || is_fence { "" } else { line })
-    };
-    (1..).zip(page.lines()).map(unfenced).collect()
-}
-
-/// Returns the spans between backticks.
-pub(crate) fn inline_code(line: &str) -> Vec<&str> {
-    line.split('`').skip(1).step_by(2).collect()
-}
+//! Extracts identifiers from text, and comments from source code.
 
 /// Splits `text` into identifiers.
 pub(crate) fn identifiers(text: &str) -> impl Iterator<Item = &str> {
@@ -42,17 +26,6 @@ pub(crate) fn comment_lines<'a>(path: &str, text: &'a str) -> Vec<(usize, &'a st
         Some((number, &line[at + marker.len()..]))
     };
     (1..).zip(text.lines()).filter_map(comment).collect()
-}
-
-#[test]
-fn prose_excludes_fenced_blocks() {
-    let page = "# Page\n## One\ntext\n```sh\n## a comment\n```\nmore\n## Two\n";
-    assert_eq!(prose_lines(page)[3..6], [(4, ""), (5, ""), (6, "")]);
-}
-
-#[test]
-fn inline_code_is_extracted_from_table_row() {
-    assert_eq!(inline_code("| `a`, `b` | | c |"), ["a", "b"]);
 }
 
 #[test]

@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, Result, ensure};
+use leasehold_markdown::inline_code;
 
 use crate::cli::{Help, cli_output};
 use crate::ensure_no_problems;
-use crate::page::{identifiers, inline_code};
+use crate::page::identifiers;
 use crate::reference::{check_or_update_page, code_span, markdown_table};
 use crate::repository::{CHECKOUT, Repository};
 use crate::source::parse_struct_fields;
@@ -70,7 +71,8 @@ fn find_unknown_names(
     for (page, text) in repository.markdown_pages() {
         for (number, line) in (1..).zip(text.lines()) {
             let unknown = names(line).into_iter().filter(|name| !known.contains(name));
-            problems.extend(unknown.map(|name| format!("{page}:{number}: nothing reads {name}: remove it")));
+            problems
+                .extend(unknown.map(|name| format!("{page}:{number}: {name} does not exist in the code: remove it")));
         }
     }
     problems
@@ -99,7 +101,7 @@ fn reference_page_for_settings_is_up_to_date() -> Result<()> {
         let doc = docs.remove(key).filter(|doc| !doc.is_empty());
         Ok([
             code_span(key),
-            doc.with_context(|| format!("{key} has no flag: give its field in {CONFIG_DIR} a doc comment"))?,
+            doc.with_context(|| format!("{key} has no description: add a doc comment to its field in {CONFIG_DIR}"))?,
         ])
     };
     let file_only = markdown_table(["Key", "Description"], keys.iter().map(row).collect::<Result<Vec<_>>>()?);

@@ -385,9 +385,9 @@ fn grant_records_principal_only_at_required_format_level() {
 
 #[test]
 fn format_doc_example_matches_encoded_grant_row() {
-    let example = include_str!("../../FORMAT.md").split("```text\n").find(|block| block.starts_with("02 ")).unwrap();
-    let lines = example.lines().take_while(|line| *line != "```");
-    let digits = lines.flat_map(|line| line[..20].split_whitespace());
+    let blocks = leasehold_markdown::code_blocks(include_str!("../../FORMAT.md"));
+    let example = blocks.iter().find(|block| block.text.starts_with("02 ")).unwrap();
+    let digits = example.text.lines().flat_map(|line| line[..20].split_whitespace());
     let example: Vec<u8> = digits.map(|byte| u8::from_str_radix(byte, 16).unwrap()).collect();
     let mut log = log_with_principals();
     apply_as(

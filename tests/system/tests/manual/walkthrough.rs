@@ -201,7 +201,7 @@ async fn run_page(path: &str, blocks_min: usize) -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let file = workspace_root().join(path);
     let page = std::fs::read_to_string(&file)?;
-    let blocks = parse_blocks(&page)?;
+    let blocks = parse_blocks(&page);
     let (port, data) = (free_port_block(LOCAL_CLUSTER_PORTS)?, tempfile::tempdir()?);
     let (data, is_updating) =
         (data.path().join("cluster"), std::env::var("LEASEHOLD_WALKTHROUGH").is_ok_and(|it| it == "write"));

@@ -5,6 +5,7 @@ use std::fs;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::Command;
 
+use leasehold_markdown::code_blocks;
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -353,10 +354,10 @@ fn mistakes_are_reported_before_anything_starts() {
 fn manual_quotes_the_bank_example() {
     let read = |path: &str| fs::read_to_string(format!("{CHECKOUT}/{path}")).unwrap();
     let page = read("docs/chaos.md");
-    let quoted: Vec<_> = page.split("```python\n").skip(1).map(|block| block.split("```").next().unwrap()).collect();
+    let quoted: Vec<_> = code_blocks(&page).into_iter().filter(|block| block.language == "python").collect();
     assert_eq!(quoted.len(), 2);
     for (quoted, worker) in quoted.into_iter().zip(["worker.py", "worker_fenced.py"]) {
-        assert!(read(&format!("examples/bank/{worker}")).contains(quoted), "{worker} differs from docs/chaos.md");
+        assert!(read(&format!("examples/bank/{worker}")).contains(&quoted.text), "{worker} differs from docs/chaos.md");
     }
     let readme = read("README.md");
     let fence = readme.lines().find(|line| line.contains("leasehold_fence")).unwrap();

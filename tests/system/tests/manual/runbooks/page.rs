@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use anyhow::{Context, Result, bail, ensure};
+use leasehold_markdown::{code_blocks, heading, inline_code, prose_lines};
 
 pub(crate) const DEPLOYMENT_PAGE: &str = "docs/run.md";
 pub(crate) const RUNBOOK_PAGE: &str = "docs/runbook.md";
@@ -112,27 +113,29 @@ fn is_command(code: &str) -> bool {
 /// Splits `text` into one runbook per heading, in order.
 pub(crate) fn parse_runbooks(page: &'static str, text: &str) -> Vec<Runbook> {
     let mut runbooks: Vec<Runbook> = Vec::new();
-    let mut fence = None;
-    let mut continued = String::new();
-    for (number, line) in (1..).zip(text.lines()) {
-        if let Some(language) = line.strip_prefix("```") {
-            fence = if fence.is_some() { None } else { Some(language) };
-        } else if fence.is_none() && line.starts_with('#') {
-            let heading = line.trim_start_matches('#').trim().to_owned();
-            runbooks.push(Runbook { page, heading, line: number, commands: VecDeque::new() });
-        } else if let Some(runbook) = runbooks.last_mut() {
-            match fence {
-                Some("sh") if line.starts_with('#') => {}
-                Some("sh") => match line.strip_suffix('\\') {
-                    Some(part) => continued.push_str(part),
-                    None => runbook.add_command(number, &(std::mem::take(&mut continued) + line)),
-                },
-                Some(_) => {}
-                None => {
-                    let codes = line.split('`').skip(1).step_by(2);
-                    codes.filter(|code| is_command(code)).for_each(|code| runbook.add_command(number, code));
-                }
+    let mut commands = Vec::new();
+    for (number, line) in prose_lines(text) {
+        if let Some(heading) = heading(line) {
+            runbooks.push(Runbook { page, heading: heading.to_owned(), line: number, commands: VecDeque::new() });
+        } else {
+            let codes = inline_code(line).into_iter().filter(|code| is_command(code));
+            commands.extend(codes.map(|code| PageCommand { text: code.to_owned(), line: number }));
+        }
+    }
+    for block in code_blocks(text).into_iter().filter(|block| block.language == "sh") {
+        let mut continued = String::new();
+        let lines = block.line_range.skip(1).zip(block.text.lines());
+        for (number, line) in lines.filter(|(_, line)| !line.starts_with('#')) {
+            match line.strip_suffix('\\') {
+                Some(part) => continued.push_str(part),
+                None => commands.push(PageCommand { text: std::mem::take(&mut continued) + line, line: number }),
             }
+        }
+    }
+    commands.sort_by_key(|command| command.line);
+    for PageCommand { text, line } in commands {
+        if let Some(runbook) = runbooks.iter_mut().rfind(|runbook| runbook.line < line) {
+            runbook.add_command(line, &text);
         }
     }
     runbooks
