@@ -32,14 +32,14 @@ fn is_rule_id(word: &str) -> bool {
 /// Returns a problem description if `word` cites something that is not in the repository.
 fn check_citation(repository: &Repository, rules: &BTreeSet<&str>, word: &str) -> Option<String> {
     if is_rule_id(word) && !rules.contains(word) {
-        return Some(format!("{word} is no rule of RULES.md or docs/correctness.md: cite one that is there"));
+        return Some(format!("{word} is not defined in RULES.md or docs/correctness.md: cite an existing rule"));
     }
     if PRIVATE_PREFIXES.iter().any(|start| word.starts_with(start)) {
-        return Some(format!("{word} is not in this repository: say here what it says"));
+        return Some(format!("{word} is outside this repository: replace the citation with the fact"));
     }
     let path = word.trim_start_matches("../").trim_start_matches("./").trim_end_matches('/');
     (is_repo_path(repository, word) && !repository.has_path_suffix(path))
-        .then(|| format!("{word} is not there: name the file or folder that has it now"))
+        .then(|| format!("{word} does not exist: update the path"))
 }
 
 /// Returns whether `word` looks like a path in this repository. Paths with the placeholder `NAME` are ignored.

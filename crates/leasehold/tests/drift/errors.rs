@@ -61,8 +61,9 @@ fn reference_page_for_errors_is_up_to_date() -> Result<()> {
             Some(codes) => (&mut common_rows, Some(codes)),
             None => (&mut http_rows, http.remove(reason)),
         };
-        let codes =
-            codes.with_context(|| format!("{EXPLANATIONS_PATH}: the code has no reason {reason}: remove it"))?;
+        let codes = codes.with_context(|| {
+            format!("{EXPLANATIONS_PATH}: the error reason {reason} does not exist in the code: remove its row")
+        })?;
         let codes: Vec<String> = codes.iter().map(|code| code_span(code)).collect();
         rows.push([code_span(reason), codes.join(", "), applied.to_owned(), advice.to_owned()]);
     }
