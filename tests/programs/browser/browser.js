@@ -1,5 +1,5 @@
 "use strict";
-// Drives a real browser over a pipe: each message is JSON and ends with a zero. LEASEHOLD_CHROMIUM is the browser, and
+// Drives a real browser over a pipe: each message is JSON and ends with a NUL byte. LEASEHOLD_CHROMIUM is the browser, and
 // LEASEHOLD_PROFILE its profile directory.
 
 const { spawn } = require("node:child_process");
@@ -10,21 +10,21 @@ const FLAGS = [
   "--remote-debugging-pipe",
   `--user-data-dir=${process.env.LEASEHOLD_PROFILE}`,
   "--window-size=1440,900",
-  // Containers and root have no namespaces for it.
+  // Chromium's sandbox does not work as root or in a container.
   "--no-sandbox",
   "--disable-dev-shm-usage",
   "--disable-gpu",
-  // The certificate of a cluster is not among those that a browser knows.
+  // The browser does not trust the cluster's CA.
   "--ignore-certificate-errors",
-  // It talks to this machine alone.
+  // The browser must connect only to this machine.
   "--no-first-run",
   "--disable-background-networking",
   "--disable-component-update",
   "--disable-sync",
   "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE localhost, EXCLUDE 127.0.0.1",
 ];
-/** For what has to come. */
-const PATIENCE_MS = 60_000;
+/** The timeout of each wait for a condition. */
+const TIMEOUT_MS = 60_000;
 const INTERVAL_MS = 50;
 const KEYS = {
   ArrowLeft: { code: "ArrowLeft", windowsVirtualKeyCode: 37 },
@@ -91,35 +91,35 @@ class Browser {
   }
 
   async end() {
-    // It ends its other processes, too.
+    // Closing the browser also ends its child processes.
     const ended = once(this.process, "exit");
     await this.call("Browser.close");
     await ended;
   }
 }
 
-/** What a person does and sees. */
+/** A tab, with the actions that a user can perform in it. */
 class Page {
   constructor(call, nextLoad) {
     this.call = call;
     this.nextLoad = nextLoad;
   }
 
-  /** What an expression comes to in the page. */
+  /** Evaluates an expression in the page, and returns its value. */
   async evaluate(expression) {
     const { result, exceptionDetails } = await this.call("Runtime.evaluate", { expression, awaitPromise: true, returnByValue: true });
     if (exceptionDetails) throw new Error(`${expression}: ${JSON.stringify(exceptionDetails)}`);
     return result.value;
   }
 
-  /** The text of an element, "" without one. */
+  /** Returns the text of an element, or "" if the element does not exist. */
   text(selector) {
     return this.evaluate(`document.querySelector(${JSON.stringify(selector)})?.innerText ?? ""`);
   }
 
   /** Waits until an element contains all the words, in order. */
   async until(selector, ...words) {
-    const end = performance.now() + PATIENCE_MS;
+    const end = performance.now() + TIMEOUT_MS;
     for (;;) {
       const text = await this.text(selector);
       let from = 0;
@@ -145,7 +145,7 @@ class Page {
     return this.call("Input.insertText", { text });
   }
 
-  /** Cuts the page off from all nodes, or connects it again. */
+  /** Takes the page offline, or back online. */
   async cutOff(offline) {
     await this.call("Network.enable");
     await this.call("Network.emulateNetworkConditions", { offline, latency: 0, downloadThroughput: -1, uploadThroughput: -1 });

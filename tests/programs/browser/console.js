@@ -13,11 +13,11 @@ const { Browser } = require("./browser.js");
 const { LEASEHOLD_CONSOLE_PASSWORD, LEASEHOLD_HTTP } = process.env;
 const NODE = LEASEHOLD_HTTP.includes("://") ? LEASEHOLD_HTTP : `http://${LEASEHOLD_HTTP}`;
 const CONTENDED = 10_000;
-/** The most locks of one hold. */
+/** The maximum number of locks in one hold. */
 const AT_ONCE = 64;
 /** Long enough for the test, so that no holder has to renew. */
 const TTL_MS = 900_000;
-/** A place in line is kept for 30 s. */
+/** A queued request must be repeated within 30 s, or it loses its position. */
 const KEEP_MS = 8_000;
 const REASON = "its machine burnt down";
 
@@ -30,26 +30,26 @@ const HOSTILE = [
 ];
 
 async function call(path, body) {
-  const answer = await fetch(`${NODE}/v1/${path}`, {
+  const response = await fetch(`${NODE}/v1/${path}`, {
     method: "POST",
     headers: { "content-type": "application/json" },
     body: JSON.stringify(body),
   });
-  const text = await answer.text();
-  if (!answer.ok) throw new Error(`${path}: ${answer.status} ${text}`);
+  const text = await response.text();
+  if (!response.ok) throw new Error(`${path}: ${response.status} ${text}`);
   return JSON.parse(text);
 }
 
-/** The requests of those who stand in line. */
-const inLine = [];
+/** The requests that are queued. */
+const queued = [];
 
-/** Takes locks, or stands in line for them. Returns the request, which is sent again to hear how things are. */
+/** Acquires locks, or queues for them. Returns the request; sending it again returns its current state. */
 async function hold(state, owner, locks, fields = {}) {
   const request = { id: randomUUID(), locks, owner, client: owner.slice(0, 20), actor: "main", ttl_ms: TTL_MS, wait_ms: 0, send: 1 };
   Object.assign(request, fields);
-  const said = await call("hold", request);
-  if (said.state !== state) throw new Error(`${owner} is not ${state}, but ${JSON.stringify(said)}`);
-  if (state === "waiting") inLine.push(request);
+  const reply = await call("hold", request);
+  if (reply.state !== state) throw new Error(`${owner} is not ${state}, but ${JSON.stringify(reply)}`);
+  if (state === "waiting") queued.push(request);
   return request;
 }
 
@@ -62,7 +62,7 @@ function saw(what) {
   console.log(`saw ${what}`);
 }
 
-/** carol waits for bob, and bob, as the last of all that wait, for alice. */
+/** Builds the wait chain: carol waits for bob, who is last in the queue for alice's lock. */
 async function fill() {
   await hold("held", "backup@db-1", ["cron/backup"], { namespace: "ops" });
   await hold("refused", "backup@db-2", ["cron/backup"], { namespace: "ops", wait_ms: undefined });
@@ -111,9 +111,9 @@ async function takeItAway(page, alice) {
   await page.evaluate(`new Promise((resolve) => {
     const original = fetch;
     window.fetch = async (path, request) => {
-      const answer = await original(path, request);
-      if (path === "v1/events" && answer.ok && JSON.parse(request.body).name === "invoices") resolve();
-      return answer;
+      const response = await original(path, request);
+      if (path === "v1/events" && response.ok && JSON.parse(request.body).name === "invoices") resolve();
+      return response;
     };
     document.querySelector(".at-root a").click();
   })`);
@@ -131,8 +131,8 @@ async function takeItAway(page, alice) {
   await page.until(".events", "bob@web-2", "alice@db-1", REASON);
   await page.until(".history", "bob@web-2", "still held", "waited", "alice@db-1", "force-released", REASON);
   saw("both holders in the history");
-  const told = await again(alice);
-  if (told.state !== "lost" || told.note !== REASON) throw new Error(`expected a loss with the reason, but alice received ${JSON.stringify(told)}`);
+  const reply = await again(alice);
+  if (reply.state !== "lost" || reply.note !== REASON) throw new Error(`expected a loss with the reason, but alice received ${JSON.stringify(reply)}`);
   saw("that the holder received the reason");
   await page.press("Escape");
 }
@@ -170,7 +170,7 @@ async function openByName(browser) {
 }
 
 async function main() {
-  const keeping = setInterval(() => Promise.all(inLine.map(again)).catch(console.error), KEEP_MS);
+  const keeping = setInterval(() => Promise.all(queued.map(again)).catch(console.error), KEEP_MS);
   const alice = await fill();
   const browser = new Browser();
   try {

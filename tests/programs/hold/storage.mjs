@@ -1,4 +1,5 @@
-// A storage behind HTTP that refuses a write with a lower token than the greatest that it has seen. It prints its address, then each write.
+// An HTTP storage service that rejects a write whose fencing token is below the highest so far.
+// It prints its address, and then each write.
 
 import { createServer } from "node:http";
 
