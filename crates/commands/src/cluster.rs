@@ -4,7 +4,6 @@ pub(crate) mod can_stop;
 pub(crate) mod closed_namespaces;
 mod down_nodes;
 mod encryption;
-mod endpoints;
 mod format_level;
 pub(crate) mod health;
 mod placement;

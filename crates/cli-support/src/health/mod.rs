@@ -1,5 +1,6 @@
 //! The verdicts of `cluster health` and `cluster can-stop`. The simulation acts on them, too.
 
+mod endpoints;
 mod quorum;
 mod stop_check;
 mod stop_queue;
@@ -7,6 +8,7 @@ mod stop_queue;
 use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
 use serde::Serialize;
 
+pub use self::endpoints::EndpointCheck;
 use self::quorum::Quorum;
 pub use self::quorum::reported_problem;
 pub use self::stop_check::{StopCheck, Verdict};

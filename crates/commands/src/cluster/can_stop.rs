@@ -7,12 +7,11 @@ use std::time::Duration;
 
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
+use leasehold_cli_support::health::{EXIT_TEMPFAIL, EndpointCheck, RESERVATION_TTL, StopCheck, Verdict};
 use leasehold_cli_support::output::{self, Format};
 use leasehold_client::clock::Clock;
 use serde::Serialize;
 
-use super::endpoints::EndpointCheck;
 use super::health::{POLL_INTERVAL, explain_outage};
 
 pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it, or the other nodes do \

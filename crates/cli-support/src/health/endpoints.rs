@@ -3,23 +3,24 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use leasehold_cli_support::output::print_notice;
 use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
 use leasehold_platform::names;
 
+use crate::output::print_notice;
+
 /// What the addresses responded.
 #[derive(Debug, Default)]
-pub(super) struct EndpointCheck {
+pub struct EndpointCheck {
     /// The ids of the nodes that responded.
     responding: BTreeSet<u64>,
     /// Describes each address that does not respond although its node is up.
-    pub(super) problems: Vec<String>,
+    pub problems: Vec<String>,
     /// The addresses that do not respond, and belong to no member.
     unknown: Vec<String>,
 }
 
 impl EndpointCheck {
-    pub(super) async fn run(options: &ClientOptions) -> Self {
+    pub async fn run(options: &ClientOptions) -> Self {
         let mut check = Self::default();
         if options.endpoints.len() < 2 {
             return check;
@@ -43,12 +44,12 @@ impl EndpointCheck {
     }
 
     /// Returns whether a client with these addresses would reach no node without `node`, although others are up.
-    pub(super) fn depends_on(&self, node: u64) -> bool {
+    pub fn depends_on(&self, node: u64) -> bool {
         !self.problems.is_empty() && self.responding.iter().all(|id| *id == node)
     }
 
     /// Such an address is no fault of the cluster: it may be that of a proxy, or of a node that was removed.
-    pub(super) fn print_unknown_addresses(&self) {
+    pub fn print_unknown_addresses(&self) {
         for address in &self.unknown {
             print_notice(&format!("leasehold: {address} does not respond, and no node reports that address"));
         }
