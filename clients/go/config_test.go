@@ -36,7 +36,7 @@ func TestInvalidConfigReturnsDescriptiveError(t *testing.T) {
 		"TokenFile (LEASEHOLD_TOKEN_FILE): open ":            {TokenFile: file + "-not"},
 		"TLSCA (LEASEHOLD_TLS_CA): open ":                    {TLSCA: file + "-not"},
 		"TLSCA (LEASEHOLD_TLS_CA): " + file + " contains no": {TLSCA: file},
-		"TTL 1ns is not between 100ms and 24h":               {TTL: 1},
+		"TTL 1ns is less than 100ms":                         {TTL: 1},
 	} {
 		wantMessage(t, errorOf(New(config).Acquire(testContext(t), "orders")), want)
 	}

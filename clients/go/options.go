@@ -29,7 +29,9 @@ type optionFunc func(*acquireSpec)
 func (o optionFunc) apply(spec *acquireSpec) { o(spec) }
 
 // TTL sets how long the lock stays held once renewals stop, as after a crash, a process pause or a network failure. The lock is renewed
-// in the background while the program runs. The TTL must be between 100 ms and 24 h. The default is the TTL in [Config], or 30 s.
+// in the background while the program runs. The default is the TTL in [Config], or 30 s.
+//
+// The minimum is 100 ms. Acquire returns a [*RejectedError] if the TTL exceeds the cluster's ttl-max, 24 h by default.
 func TTL(ttl time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.TTL = ttl })
 }
@@ -141,8 +143,8 @@ func (spec *acquireSpec) deadline(now time.Duration) time.Duration {
 }
 
 func (spec *acquireSpec) validate() error {
-	if spec.TTL < 100*time.Millisecond || spec.TTL > 24*time.Hour {
-		return fmt.Errorf("leasehold: TTL %s is not between 100ms and 24h", spec.TTL)
+	if spec.TTL < 100*time.Millisecond {
+		return fmt.Errorf("leasehold: TTL %s is less than 100ms", spec.TTL)
 	}
 	if spec.MinHold > 0 && spec.MinHold < time.Millisecond {
 		return fmt.Errorf("leasehold: MinHold %s is less than 1ms: multiply it by a unit, such as time.Second", spec.MinHold)

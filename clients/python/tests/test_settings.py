@@ -84,7 +84,8 @@ class SettingsTest(unittest.TestCase):
                 Locks().lock(name)
 
     def test_invalid_durations_and_missing_names_are_rejected(self):
-        self.assertRaisesRegex(ValueError, "0.1 to 86400 seconds", Locks, ttl=0)
+        for ttl in 0, float("inf"), float("nan"):
+            self.assertRaisesRegex(ValueError, "at least 0.1 seconds", Locks, ttl=ttl)
         self.assertRaisesRegex(ValueError, "seconds", Locks().lock, "orders", timeout=-1)
         for kwargs in {"timeout": "5"}, {"ttl": timedelta(seconds=5)}, {"lock_delay": "1"}:
             with self.subTest(kwargs), self.assertRaisesRegex(TypeError, "expected a number of seconds"):

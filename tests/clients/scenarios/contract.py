@@ -376,7 +376,7 @@ async def invalid_requests(world: World) -> None:
     for locks, options in invalid:
         await world.locks.start(locks, **options).expect("rejected", "error")
     await world.locks.command("get", lock + "\n").expect("rejected", "error")
-    await world.locks.acquire(names[:64])
+    await world.locks.acquire(names[:64], ttl_ms=ttl_max)
     await world.locks.acquire(longest, metadata="ü" * 512, value="ü" * 2048, lock_delay=delay_max, min_hold=ttl_max)
     if not (world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER):
         await (await world.client(owner_bytes=257)).start(lock).expect("rejected", "error", containing="owner")

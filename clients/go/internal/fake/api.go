@@ -114,6 +114,8 @@ func (c *Cluster) validate(r request) (status int, rejection object) {
 		return invalid("locks: must name at most %d locks", locksMax)
 	case r.LockDelayMs < 0 || r.LockDelayMs > lockDelayMax.Milliseconds():
 		return invalid("lock_delay_ms: must be between 0 and %d", lockDelayMax.Milliseconds())
+	case r.TTLMs > ttlMax.Milliseconds():
+		return invalid("ttl_ms: must be at most %d", ttlMax.Milliseconds())
 	case r.MinHoldMs > ttlMax.Milliseconds():
 		return invalid("min_hold_ms: must be at most %d", ttlMax.Milliseconds())
 	case len(r.Value) > valueBytesMax:

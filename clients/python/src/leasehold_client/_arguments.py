@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import Hashable, List, Mapping, Union
 
 Name = Union[str, int]
@@ -62,6 +63,7 @@ def check_seconds(**times: float) -> None:
 
 def check_ttl(ttl: float) -> float:
     check_seconds(ttl=ttl)
-    if not 0.1 <= ttl <= 86_400:
-        raise ValueError(f"ttl={ttl}: expected 0.1 to 86400 seconds")
+    # The cluster enforces the maximum, which is its setting `ttl-max`.
+    if not 100 <= ttl * 1000 < math.inf:
+        raise ValueError(f"ttl={ttl}: expected a finite number of at least 0.1 seconds")
     return ttl

@@ -47,7 +47,7 @@ class Locks(BaseLocks):
         Call it for each use. Times are in seconds.
 
         - `timeout` limits the time in the queue: None waits indefinitely, and 0 is a try-lock. The first attempt may always take 3 s.
-        - `ttl` overrides the client's TTL.
+        - `ttl` overrides the client's TTL. The limit is the cluster's `ttl-max`, 24 h by default.
         - `metadata` (up to 1 KiB) is shown to other clients. `value` (up to 4 KiB) is published to `leader` and `get`.
         - `lock_delay` is how long the lock cannot be acquired after a loss.
         - `min_hold` makes the cluster keep the lock unavailable to everyone for that long after the grant, even after a release or a crash.

@@ -25,7 +25,7 @@ from ._table import DELAYED, GRANTED, QUEUED, RESERVED, Claim, LockTable
 ADDRESS = "fake.invalid"
 # The widest limits that a cluster can have.
 BYTES_MAX = {"owner": 256, "metadata": 1_024, "value": 4_096}
-MILLISECONDS_MAX = {"min_hold_ms": 30 * 86_400_000, "lock_delay_ms": 3_600_000}
+MILLISECONDS_MAX = {"ttl_ms": 30 * 86_400_000, "min_hold_ms": 30 * 86_400_000, "lock_delay_ms": 3_600_000}
 NAME_BYTES_MAX, LOCKS_MAX = 512, 64
 _CONTROL_CHARACTER = re.compile("[\x00-\x1f\x7f-\x9f]")
 

@@ -13,7 +13,6 @@ import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.Hold;
 import leasehold.client.internal.hold.HoldHandle;
-import leasehold.client.internal.hold.Settings;
 import leasehold.client.internal.hold.TaskFailures;
 import leasehold.client.internal.selection.Constants;
 
@@ -24,6 +23,9 @@ import leasehold.client.internal.selection.Constants;
  * <p>The lock is not bound to a thread: any thread can use and close it.
  */
 public final class HeldLock implements AutoCloseable {
+    /** The default of {@code ttl-max}. The delay is sent as a TTL, and a rejected one would not keep the lock. */
+    private static final long CLOSE_DELAY_MAX = Duration.ofDays(1).toNanos();
+
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     static {
@@ -238,7 +240,7 @@ public final class HeldLock implements AutoCloseable {
             return;
         }
         handle.interrupter.disarm();
-        handle.release(Math.min(Clock.clampedNanos(delay), Settings.TTL_MAX.toNanos()));
+        handle.release(Math.min(Clock.clampedNanos(delay), CLOSE_DELAY_MAX));
         if (handle.status().state() != Hold.State.LOST && !handle.awaitFinished(Constants.RELEASE_WAIT)) {
             LOGGER.log(
                     System.Logger.Level.WARNING,

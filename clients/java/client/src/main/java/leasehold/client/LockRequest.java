@@ -82,7 +82,10 @@ public final class LockRequest {
         return withLock(name, Map.of("name", name, "permits", permits, "limit", limit));
     }
 
-    /** Sets how long the lock stays held after a crash, a pause or a loss of connectivity. */
+    /**
+     * Sets how long the lock stays held after a crash, a pause or a loss of connectivity. Acquiring throws a
+     * {@link RequestRejectedException} if that exceeds the cluster's {@code ttl-max}, 24 h by default.
+     */
     public LockRequest ttl(Duration value) {
         return new LockRequest(engine, reentrantHolds, names, locks, options, Settings.validateTtl(value), maxHold);
     }
@@ -363,12 +366,13 @@ public final class LockRequest {
             fields.put("namespace", engine.settings.namespace());
         }
         fields.putAll(options);
+        long ttlNanos = Clock.clampedNanos(ttl);
         if (!(options.get(ACTOR) instanceof String actor)) {
-            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, maxHold, holderThread);
+            return new HoldHandle(engine, fields, names, ttlNanos, timeout, maxHold, holderThread);
         }
         return engine.actors.startHold(actor, client -> {
             fields.put("client", client);
-            return new HoldHandle(engine, fields, names, ttl.toNanos(), timeout, maxHold, holderThread);
+            return new HoldHandle(engine, fields, names, ttlNanos, timeout, maxHold, holderThread);
         });
     }
 

@@ -20,7 +20,6 @@ public record Settings(
         Duration ttl,
         Duration shutdownGrace) {
     static final Duration TTL_MIN = Duration.ofMillis(100);
-    public static final Duration TTL_MAX = Duration.ofDays(1);
 
     public Settings {
         if (nodes.isEmpty()) {
@@ -36,9 +35,10 @@ public record Settings(
         }
     }
 
+    /** The cluster enforces the maximum, which is its setting {@code ttl-max}. */
     public static Duration validateTtl(Duration ttl) {
-        if (ttl.compareTo(TTL_MIN) < 0 || ttl.compareTo(TTL_MAX) > 0) {
-            throw new IllegalArgumentException("the TTL must be between 100 ms and 24 h, not " + ttl);
+        if (ttl.compareTo(TTL_MIN) < 0) {
+            throw new IllegalArgumentException("the TTL must be at least 100 ms, not " + ttl);
         }
         return ttl;
     }

@@ -18,7 +18,7 @@ final class Limits {
     private static final int METADATA_BYTES_MAX = 1_024;
     private static final int VALUE_BYTES_MAX = 4_096;
     private static final long LOCK_DELAY_MS_MAX = 3_600_000;
-    private static final long MIN_HOLD_MS_MAX = 30 * 86_400_000L;
+    private static final long TTL_MS_MAX = 30 * 86_400_000L;
 
     private Limits() {}
 
@@ -32,7 +32,8 @@ final class Limits {
                 checkSize("metadata", request.string("metadata"), METADATA_BYTES_MAX),
                 checkSize("value", request.string("value"), VALUE_BYTES_MAX),
                 checkRange("lock_delay_ms", request.number("lock_delay_ms"), 0, LOCK_DELAY_MS_MAX),
-                checkRange(Hold.MIN_HOLD, request.number(Hold.MIN_HOLD), 0, MIN_HOLD_MS_MAX));
+                checkRange("ttl_ms", request.number("ttl_ms"), 0, TTL_MS_MAX),
+                checkRange(Hold.MIN_HOLD, request.number(Hold.MIN_HOLD), 0, TTL_MS_MAX));
         return errors.filter(error -> !error.isEmpty()).findFirst().orElse("");
     }
 
