@@ -180,7 +180,7 @@ impl NodeOptions {
             if !self.bootstrap {
                 return reject(field, "requires --bootstrap on the node that restores the cluster".into());
             }
-            let needed = restore.backup.as_ref().map_or(LEVEL_RESTORE, |backup| backup.level.max(LEVEL_RESTORE));
+            let needed = restore.backup.as_ref().map_or(LEVEL_RESTORE, Backup::required_level);
             if self.level_max < needed {
                 let problem = format!("needs format level {needed}, but this node supports level {}", self.level_max);
                 return reject(field, problem);

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::{ClusterId, LEVEL_RESTORE, StateMachine};
+use leasehold_state_machine::{ClusterId, StateMachine};
 
 use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, LOST_CLUSTER_ADVICE, PeerResponses};
 use crate::options::RestoreOptions;
@@ -152,7 +152,7 @@ impl Bootstrap {
             ));
         }
         let problem = match backup {
-            Ok(backup) if backup.level.max(LEVEL_RESTORE) <= self.options.level_max => {
+            Ok(backup) if backup.required_level() <= self.options.level_max => {
                 return self.restore_alone(Some(backup)).await;
             }
             Ok(backup) => format!("the backup has format level {}: use a build that supports it", backup.level),

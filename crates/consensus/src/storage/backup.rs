@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove, ReplacedCluster, Role,
-    Setting, StateMachine, TokenHash, TrackedPattern,
+    AccessEntry, ClusterId, LEVEL_RESTORE, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove,
+    ReplacedCluster, Role, Setting, StateMachine, TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
 
@@ -163,6 +163,11 @@ struct VersionProbe {
 }
 
 impl Backup {
+    /// Returns the format level that a node must support to restore this backup.
+    pub(crate) fn required_level(&self) -> u32 {
+        self.level.max(LEVEL_RESTORE)
+    }
+
     /// Creates a backup of `state`. `addresses` lists every address that the nodes have used. Returns `None` if the
     /// cluster has not been bootstrapped.
     pub(crate) fn from_state(
