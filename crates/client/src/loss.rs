@@ -30,7 +30,8 @@ pub enum Loss {
 }
 
 impl Loss {
-    /// A variant of its own would break the programs that match on all of them.
+    /// A variant or field of its own would break the programs that match on all of them, so the note marks this loss.
+    /// No loss from the cluster can equal it: the cluster sends a note only with [`LossReason::Forced`].
     pub(crate) fn max_hold() -> Self {
         Self::from_reason(LossReason::Expired, MAX_HOLD_NOTE)
     }

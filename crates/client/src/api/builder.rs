@@ -4,9 +4,9 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use crate::actor::Actor;
 use crate::api::guard::{Guard, TryAcquire};
 use crate::api::raw::acquire_raw;
+use crate::api::setters::{common_setters, own_lease_setters, session_setters};
 use crate::error::Error;
 use crate::hold::acquire::builder::AcquireBuilder;
 use crate::hold::acquire::request::Wait;
@@ -28,6 +28,12 @@ use crate::types::Acquisition;
 /// ```
 /// # fn ttl(client: leasehold_client::Client) {
 /// let _ = client.lock("orders").own_lease().ttl(std::time::Duration::from_secs(5));
+/// # }
+/// ```
+/// The same applies to a maximum hold, because other locks depend on a session's renewals:
+/// ```compile_fail,E0599
+/// # fn max_hold(client: leasehold_client::Client) {
+/// let _ = client.lock("orders").max_hold(std::time::Duration::from_secs(600));
 /// # }
 /// ```
 /// You can choose a mode only once:
@@ -75,36 +81,11 @@ impl<M> LockBuilder<M, InSession> {
         LockBuilder { builder: self.builder, marker: PhantomData }
     }
 
-    /// Identifies the requesting task within the session. The cluster detects deadlocks for named tasks, both among
-    /// themselves and with other clients.
-    pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
-        self.builder.spec.actor = actor.into().name().to_owned();
-        self
-    }
+    session_setters!();
 }
 
 impl<M> LockBuilder<M, OwnLease> {
-    /// Sets the TTL of the lease. The default is 30 s.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.builder.set_ttl(ttl);
-        self
-    }
-
-    /// Sets a maximum hold, so that work that hangs cannot hold the lock forever. That long after the grant, the guard
-    /// is lost ([`Loss::is_max_hold`](crate::Loss::is_max_hold)), and renewals stop. The work may still be running, so
-    /// the lock is free only once the guard is dropped, or one TTL later. The default is zero, for no maximum.
-    /// [`Guard::release`] reports only the cluster's response, so check [`Guard::loss`] first.
-    ///
-    /// Other locks depend on a session's renewals, so only a lock with its own lease accepts this:
-    /// ```compile_fail,E0599
-    /// # fn max_hold(client: leasehold_client::Client) {
-    /// let _ = client.lock("orders").max_hold(std::time::Duration::from_secs(600));
-    /// # }
-    /// ```
-    pub fn max_hold(mut self, max_hold: Duration) -> Self {
-        self.builder.set_max_hold(max_hold);
-        self
-    }
+    own_lease_setters!();
 
     /// Acquires without a guard: the client neither renews the lease nor releases the lock.
     pub async fn acquire_raw(self, wait: Wait) -> Result<Acquisition, Error> {
@@ -120,42 +101,7 @@ impl<M, L> LockBuilder<M, L> {
         LockBuilder { builder: self.builder, marker: PhantomData }
     }
 
-    /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the session's
-    /// owner, or the client's for a lock with its own lease.
-    pub fn owner(mut self, owner: impl Into<String>) -> Self {
-        self.builder.spec.owner = owner.into();
-        self
-    }
-
-    /// Sets the holder's metadata, which is shown to other clients.
-    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
-        self.builder.spec.metadata = metadata.into();
-        self
-    }
-
-    /// Sets the value published with the grant, as version 0; see [`Guard::set_value`].
-    pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
-        self.builder.spec.value = value.into();
-        self
-    }
-
-    /// Sets a minimum hold: if the grant is released or expires sooner than this after it was made, the cluster
-    /// reserves the lock (or its permits and slot) for the remainder. No client can acquire it meanwhile, including
-    /// this one. Releasing does not wait, and a force-release overrides the minimum.
-    ///
-    /// The minimum must not exceed the cluster's `ttl-max`, and needs format level 5. The grant cannot be upgraded or
-    /// downgraded.
-    pub fn min_hold(mut self, min_hold: Duration) -> Self {
-        self.builder.set_min_hold(min_hold);
-        self
-    }
-
-    /// Sets a lock delay: after the grant expires or is force-released, the lock cannot be acquired for this long. The
-    /// default is none.
-    pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.builder.set_lock_delay(delay);
-        self
-    }
+    common_setters!();
 
     /// Acquires the lock if it is available immediately.
     pub async fn try_acquire(self) -> Result<TryAcquire<Guard<M>>, Error> {

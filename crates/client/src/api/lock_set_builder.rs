@@ -4,10 +4,10 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use crate::actor::Actor;
 use crate::api::guard::TryAcquire;
 use crate::api::multi_guard::MultiGuard;
 use crate::api::raw::acquire_raw;
+use crate::api::setters::{common_setters, own_lease_setters, session_setters};
 use crate::error::Error;
 use crate::hold::acquire::builder::AcquireBuilder;
 use crate::hold::acquire::request::Wait;
@@ -36,25 +36,11 @@ impl LockSetBuilder {
         LockSetBuilder { builder: self.builder, marker: PhantomData }
     }
 
-    /// Identifies the requesting task within the session; see [`LockBuilder::actor`](crate::LockBuilder::actor).
-    pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
-        self.builder.spec.actor = actor.into().name().to_owned();
-        self
-    }
+    session_setters!();
 }
 
 impl LockSetBuilder<OwnLease> {
-    /// Sets the TTL of the lease. The default is 30 s.
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.builder.set_ttl(ttl);
-        self
-    }
-
-    /// Sets a maximum hold; see [`LockBuilder::max_hold`](crate::LockBuilder::max_hold).
-    pub fn max_hold(mut self, max_hold: Duration) -> Self {
-        self.builder.set_max_hold(max_hold);
-        self
-    }
+    own_lease_setters!();
 
     /// Acquires without a guard: the client neither renews the lease nor releases the locks.
     pub async fn acquire_raw(self, wait: Wait) -> Result<Acquisition, Error> {
@@ -69,37 +55,7 @@ impl<L> LockSetBuilder<L> {
         self
     }
 
-    /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the session's
-    /// owner, or the client's for locks with their own lease.
-    pub fn owner(mut self, owner: impl Into<String>) -> Self {
-        self.builder.spec.owner = owner.into();
-        self
-    }
-
-    /// Sets the holder's metadata, which is shown to other clients.
-    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
-        self.builder.spec.metadata = metadata.into();
-        self
-    }
-
-    /// Sets the value published with each grant, as version 0.
-    pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
-        self.builder.spec.value = value.into();
-        self
-    }
-
-    /// Sets a minimum hold; see [`LockBuilder::min_hold`](crate::LockBuilder::min_hold).
-    pub fn min_hold(mut self, min_hold: Duration) -> Self {
-        self.builder.set_min_hold(min_hold);
-        self
-    }
-
-    /// Sets a lock delay: after these grants expire or are force-released, the locks cannot be acquired for this long.
-    /// The default is none.
-    pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.builder.set_lock_delay(delay);
-        self
-    }
+    common_setters!();
 
     /// Acquires the locks if all of them are available immediately.
     pub async fn try_acquire(self) -> Result<TryAcquire<MultiGuard>, Error> {

@@ -21,4 +21,5 @@ pub(crate) mod raw;
 pub(crate) mod reentrant;
 pub(crate) mod session;
 pub(crate) mod session_builder;
+mod setters;
 pub(crate) mod watch;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::actor::Actor;
+use crate::api::setters::{common_setters, session_setters};
 use crate::error::Error;
 use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};
 use crate::hold::acquire::execute::{deadline_for_wait, execute_acquire};
@@ -38,50 +38,16 @@ impl RawAcquire {
         self
     }
 
-    /// Attaches the grants to this session, which must be renewed elsewhere.
+    /// Attaches the grants to this session, which must be renewed elsewhere. [`actor`](Self::actor) requires it.
     pub fn session(mut self, session: SessionId) -> Self {
         self.builder.spec.lease = LeaseSpec::Session(session);
         self.builder.spec.parent_lease = Some(ParentLease::RenewedExternally);
         self
     }
 
-    /// Sets the owner label, which is shown to other clients and is not authenticated. The default is the client's
-    /// owner, or the session's.
-    pub fn owner(mut self, owner: impl Into<String>) -> Self {
-        self.builder.spec.owner = owner.into();
-        self
-    }
+    common_setters!();
 
-    /// Sets the holder's metadata, which is shown to other clients.
-    pub fn metadata(mut self, metadata: impl Into<String>) -> Self {
-        self.builder.spec.metadata = metadata.into();
-        self
-    }
-
-    /// Sets the value published with each grant, as version 0.
-    pub fn value(mut self, value: impl Into<Vec<u8>>) -> Self {
-        self.builder.spec.value = value.into();
-        self
-    }
-
-    /// Sets a minimum hold; see [`LockBuilder::min_hold`](crate::LockBuilder::min_hold).
-    pub fn min_hold(mut self, min_hold: Duration) -> Self {
-        self.builder.set_min_hold(min_hold);
-        self
-    }
-
-    /// Sets a lock delay: after these grants expire or are force-released, the locks cannot be acquired for this long.
-    /// The default is none.
-    pub fn lock_delay(mut self, delay: Duration) -> Self {
-        self.builder.set_lock_delay(delay);
-        self
-    }
-
-    /// Identifies the requesting task within the session. Requires a session.
-    pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
-        self.builder.spec.actor = actor.into().name().to_owned();
-        self
-    }
+    session_setters!();
 
     /// Sends the request. If you drop the future, the request is cancelled in the background.
     pub async fn run(self, wait: Wait) -> Result<Acquisition, Error> {

@@ -78,18 +78,6 @@ impl AcquireBuilder {
         self.spec.lease = LeaseSpec::OwnLease { ttl_ms: ceil_millis(ttl) };
     }
 
-    pub(crate) fn set_lock_delay(&mut self, delay: Duration) {
-        self.spec.lock_delay_ms = if delay.is_zero() { 0 } else { ceil_millis(delay) };
-    }
-
-    pub(crate) fn set_min_hold(&mut self, min_hold: Duration) {
-        self.spec.min_hold_ms = if min_hold.is_zero() { 0 } else { ceil_millis(min_hold) };
-    }
-
-    pub(crate) fn set_max_hold(&mut self, max_hold: Duration) {
-        self.spec.max_hold = (!max_hold.is_zero()).then_some(max_hold);
-    }
-
     /// Builds the request, filling in the client's owner if the locks have their own lease. The cluster enforces the
     /// limits.
     pub(crate) fn build_spec(&self) -> Result<AcquireSpec, Error> {
