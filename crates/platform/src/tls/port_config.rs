@@ -3,6 +3,10 @@
 //! A rustls server picks P-384 for the key exchange whenever both sides support it. That costs nearly every client a
 //! second round trip, and both sides milliseconds of CPU, which is too much when thousands of clients reconnect after a
 //! failover. A port therefore offers P-384 only to a client that supports nothing else.
+//!
+//! A client that is configured to prefer P-384 sends its first key for that group, and so needs the second round trip
+//! here. That is deliberate: accepting the key would more than double the node's CPU time for the handshake, and the
+//! node's CPU is what all reconnecting clients wait for.
 
 use std::io;
 use std::sync::Arc;
