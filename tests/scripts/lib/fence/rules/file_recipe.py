@@ -2,20 +2,20 @@
 
 from __future__ import annotations
 
-import re
 import tempfile
 from pathlib import Path
 from typing import Any
 
+from code_blocks import code_in, section
 from zoo.chaos import ROOT
 
 TOKEN = 1_886_099_344_976_000
 
 
 def partial_write_rejects_no_later_holder() -> None:
-    page = (ROOT / "docs/protect-your-data.md").read_text()
+    page = (ROOT / "docs/reference/fence.md").read_text()
     recipe: dict[str, Any] = {}
-    exec(re.findall(r"## A file\n.*?```python\n(.*?)```", page, re.DOTALL)[0], recipe)
+    exec(code_in(section(page, "A file"), "python")[0], recipe)
     with tempfile.TemporaryDirectory() as directory:
         record = Path(directory, "data.fence")
 
