@@ -1,7 +1,7 @@
 //! Upgrades a cluster under load, as in docs/run.md, and checks the client history and the nodes' logs.
 //!
-//! `LEASEHOLD_OLD_BIN` names the binary of an earlier release. Without it, the current build starts at the previous
-//! format level.
+//! `LEASEHOLD_OLD_BIN` names the binary of an earlier release, and `tests/run check/released upgrade` sets it to the
+//! last one. Without it, the current build starts at the previous format level.
 
 use anyhow::{Result, ensure};
 use leasehold_client::{Acquisition, Client, ClientOptions, Wait, raise_level};
