@@ -122,7 +122,7 @@ def _selects(name: str, cell: str) -> bool:
 
 
 async def _run_matrix(systems: list[str], cells: list[str], arguments: argparse.Namespace) -> int:
-    logs = arguments.logs or Path(tempfile.mkdtemp(prefix="sick-nodes-"))
+    logs = arguments.logs or Path(tempfile.mkdtemp(prefix="persistent-faults-"))
     runner = Runner(arguments, logs)
     results = {}
     for system in systems:

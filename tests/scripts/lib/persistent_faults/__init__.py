@@ -1,0 +1,1 @@
+"""The modules of `tests/run faults/persistent`."""

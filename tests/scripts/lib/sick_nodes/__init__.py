@@ -1,1 +1,0 @@
-"""The modules of `tests/run faults/sick-nodes`."""
