@@ -41,4 +41,55 @@
       </plugin>
     </plugins>
   </build>
+
+  <profiles>
+    <!--
+      Builds a multi-release jar. JDK 17 builds a plain one, in which Future.state() does not count as a read of the
+      result of acquireAsync: on Java 19 and later, it stays RUNNING until another method reads the future.
+    -->
+    <profile>
+      <id>java19</id>
+      <activation>
+        <jdk>[19,)</jdk>
+      </activation>
+      <build>
+        <plugins>
+          <plugin>
+            <artifactId>maven-compiler-plugin</artifactId>
+            <executions>
+              <execution>
+                <id>java19</id>
+                <goals>
+                  <goal>compile</goal>
+                </goals>
+                <configuration>
+                  <release>19</release>
+                  <compileSourceRoots>${project.basedir}/src/main/java19</compileSourceRoots>
+                  <multiReleaseOutput>true</multiReleaseOutput>
+                </configuration>
+              </execution>
+            </executions>
+          </plugin>
+          <plugin>
+            <artifactId>maven-surefire-plugin</artifactId>
+            <configuration>
+              <!-- The JVM prefers the versioned classes only in a jar, so they must come first on the class path. -->
+              <classesDirectory>${project.build.outputDirectory}/META-INF/versions/19</classesDirectory>
+              <additionalClasspathElements>${project.build.outputDirectory}</additionalClasspathElements>
+            </configuration>
+          </plugin>
+          <plugin>
+            <artifactId>maven-jar-plugin</artifactId>
+            <configuration>
+              <archive>
+                <manifestEntries>
+                  <Multi-Release>true</Multi-Release>
+                </manifestEntries>
+              </archive>
+            </configuration>
+          </plugin>
+        </plugins>
+      </build>
+    </profile>
+  </profiles>
 </project>
