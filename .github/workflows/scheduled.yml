@@ -1,4 +1,4 @@
-# Runs a rotating part of each long tier every night, with seeds that derive from the run number.
+# Runs every long tier each night, with seeds that derive from the run number.
 # To repeat a job locally: .ci/scheduled TIER RUN_NUMBER
 name: scheduled
 on:
@@ -11,65 +11,100 @@ env:
   # The baselines of the instruction counts apply only to this version.
   RUSTUP_TOOLCHAIN: 1.95.0
   LEASEHOLD_CLIENTS_REQUIRED: "1"
+  CACHED_PATHS: |
+    ~/.cargo/registry
+    target/debug
+    target/release
 jobs:
+  # All jobs share one cache of compiled dependencies: a cache for each would exceed the repository's quota.
+  prepare:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    outputs:
+      cache-key: ${{ steps.plan.outputs.cache-key }}
+      tiers: ${{ steps.plan.outputs.tiers }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - id: plan
+        shell: bash
+        run: |
+          tiers="$(tests/run evidence --list | jq -nRc '[inputs | split("/")[0]] | unique')"
+          echo "tiers=$tiers" >>"$GITHUB_OUTPUT"
+          echo "cache-key=scheduled-$RUSTUP_TOOLCHAIN-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}" >>"$GITHUB_OUTPUT"
+      - id: cache
+        uses: actions/cache@v4
+        with:
+          key: ${{ steps.plan.outputs.cache-key }}
+          path: ${{ env.CACHED_PATHS }}
+          lookup-only: true
+      # The jobs build the workspace's own crates again, so those are not kept.
+      - if: steps.cache.outputs.cache-hit != 'true'
+        run: |
+          rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+          cargo optimized test --locked --workspace --no-run
+          cargo optimized build --locked --workspace --release --bin leasehold --bin sim
+          cargo clean --workspace
+          cargo clean --workspace --release
   kubernetes:
+    needs: prepare
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The test upgrades from an earlier commit.
+          # The test upgrades from the last release.
           fetch-depth: 0
       - uses: ./.github/actions/tools
+      - uses: actions/cache/restore@v4
+        with:
+          key: ${{ needs.prepare.outputs.cache-key }}
+          path: ${{ env.CACHED_PATHS }}
       # The runner has Docker, kind, kubectl and Helm.
       - run: .ci/kind
-  slices:
+  tier:
+    needs: prepare
     strategy:
       fail-fast: false
       matrix:
-        tier:
-          - simulation
-          - seeded-bugs
-          - instruction-counts
-          - failpoints
-          - nemesis
-          - lasting-faults
-          - sim-faults
-          - model-check
-          - fuzz
-          - waiters
-          - sim-cases
-          - libraries
-          - runbooks
-          - moves
-          - zoo
-          - fence
-          - released
-          - packages
-          - rustdoc
-          - portability
+        tier: ${{ fromJSON(needs.prepare.outputs.tiers) }}
+        jdk: [17]
+        include:
+          - tier: java
+            jdk: 25
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300
     # A shared runner can miss the time limits of this tier. Its job then fails, but the workflow does not.
-    continue-on-error: ${{ matrix.tier == 'lasting-faults' }}
+    continue-on-error: ${{ matrix.tier == 'persistent-faults' }}
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # The tier `released` builds an earlier commit.
+          # Some tiers build the last release.
           fetch-depth: 0
       - uses: ./.github/actions/tools
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: ${{ matrix.jdk }}
+      - uses: actions/cache/restore@v4
+        with:
+          key: ${{ needs.prepare.outputs.cache-key }}
+          path: ${{ env.CACHED_PATHS }}
       # Root injects network and disk faults.
       - run: >
           sudo --preserve-env=HOME,JAVA_HOME,RUSTUP_TOOLCHAIN,LEASEHOLD_CLIENTS_REQUIRED env "PATH=$PATH"
           .ci/scheduled ${{ matrix.tier }} ${{ github.run_number }}
       - if: failure()
-        run: sudo chown -R "$USER" target
+        run: sudo chown -R "$USER" .
       - if: failure()
         uses: actions/upload-artifact@v4
         with:
-          name: ${{ matrix.tier }}
+          name: ${{ matrix.tier }}-${{ matrix.jdk }}
           path: |
             target/evidence
             target/nemesis
+            target/zoo
+            tests/fuzz/artifacts

@@ -5,11 +5,8 @@
 //! users, followed by a unified diff. Patches are applied to a copy of the sources ([`ScratchWorkspace`]), so the
 //! product contains no switches for bugs. [`SuiteRunner`] builds the copy and runs the [`Suite`]s, cheapest first, until
 //! one fails.
-//!
-//! [`evidence`] runs this and the other tests that are too slow for every commit.
 
 mod child;
-pub mod evidence;
 mod patch;
 mod report;
 mod reproducer;
