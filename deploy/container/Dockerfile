@@ -8,6 +8,7 @@ RUN cargo build --locked --profile dist --package leasehold
 
 FROM debian:bookworm-slim
 COPY --from=build /source/target/dist/leasehold /usr/bin/
+COPY LICENSE /usr/share/doc/leasehold/
 RUN useradd --uid 10001 --create-home --home-dir /var/lib/leasehold leasehold
 # Platforms that assign user ids, such as OpenShift, run the process in group 0.
 RUN chgrp 0 /var/lib/leasehold && chmod 770 /var/lib/leasehold

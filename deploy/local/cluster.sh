@@ -22,10 +22,10 @@
 # Fencing tokens follow the nodes' clocks forward, and heal does not lower them again.
 #
 # Environment:
-#   LEASEHOLD_LOCAL_DIR    data, logs and pids (default: .leasehold-local at the top of the repository)
+#   LEASEHOLD_LOCAL_DIR    data, logs and pids (default: .leasehold-local at the top of a checkout, or else in ~)
 #   LEASEHOLD_LOCAL_PORT   first port (default 7400): node i has this + 10 * (i - 1) for clients, the next for peers,
 #                          the next for HTTP, and the next for Redis
-#   LEASEHOLD_BIN          the binary (default: the newer of the debug and the release build, built if both are missing)
+#   LEASEHOLD_BIN          the binary (default: the package's, or the newer of the checkout's debug and release builds)
 #   LEASEHOLD_CONFIG       a config file for every node
 #   LEASEHOLD_SECRET_FILE  the secret that encrypts the cluster, made if there is no such file; nodes, clients and this
 #                          script read it
@@ -34,7 +34,7 @@ set -euo pipefail
 here=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
 . "$here/lib/binary.sh"
 . "$here/lib/faults.sh"
-dir=${LEASEHOLD_LOCAL_DIR:-$root/.leasehold-local}
+dir=${LEASEHOLD_LOCAL_DIR:-$(default_dir)}
 first_port=${LEASEHOLD_LOCAL_PORT:-7400}
 nodes_max=9
 leader_wait_s=30

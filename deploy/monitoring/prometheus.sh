@@ -14,8 +14,8 @@
 set -euo pipefail
 
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-root=$(cd "$here/../.." && pwd)
-cluster=${LEASEHOLD_LOCAL_DIR:-$root/.leasehold-local}
+. "$here/../local/lib/binary.sh"
+cluster=${LEASEHOLD_LOCAL_DIR:-$(default_dir)}
 first_port=${LEASEHOLD_LOCAL_PORT:-7400}
 dir=${LEASEHOLD_PROMETHEUS_DIR:-$cluster/prometheus}
 port=${LEASEHOLD_PROMETHEUS_PORT:-$((first_port + 90))}

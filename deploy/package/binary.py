@@ -3,16 +3,17 @@
 from __future__ import annotations
 
 import json
-import platform
+import os
 import subprocess
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
 from files import File, gzipped
+from machines import NATIVE, emulator, tool, triple
 
 ROOT = Path(__file__).resolve().parents[2]
-HOST = f"{platform.machine()}-unknown-linux-gnu"
+HOST = triple(NATIVE)
 STATIC = "-Ctarget-feature=+crt-static"
 # Must also fit a build without profile-guided optimization.
 BYTES_MAX = 40_000_000
@@ -25,15 +26,21 @@ SHELLS = {
 
 @dataclass(frozen=True)
 class Binary:
-    """A static binary for Linux on `machine`, as `uname -m` names it."""
+    """A static binary for Linux on `machine`, as `uname -m` names it, and the notices of its third-party code."""
 
     path: Path
     version: str
     machine: str
+    notices: tuple[File, ...] = ()
+
+    def licenses(self, folder: str) -> list[File]:
+        """Leasehold's license and the third-party notices, in `folder`."""
+        files = (File("LICENSE", (ROOT / "LICENSE").read_bytes()), *self.notices)
+        return [File(f"{folder}/{file.path}", file.content) for file in files]
 
     def says(self, *words: str) -> bytes:
         """What it prints when it is called so."""
-        return subprocess.run([self.path, *words], check=True, stdout=subprocess.PIPE).stdout
+        return subprocess.run([*emulator(self.machine), self.path, *words], check=True, stdout=subprocess.PIPE).stdout
 
     def pages(self) -> list[File]:
         """Manual pages and completions, where distributions look for them."""
@@ -45,8 +52,10 @@ class Binary:
         return files
 
 
-def cargo_build(target: Path, profile: str, *rustflags: str) -> Path:
+def cargo_build(target: Path, profile: str, *rustflags: str, machine: str = NATIVE) -> Path:
     """Builds a static binary, and returns its path. Cargo appends `rustflags` to those in .cargo/config.toml."""
+    linker = f"CARGO_TARGET_{triple(machine).upper().replace('-', '_')}_LINKER"
+    environment = None if machine == NATIVE else {linker: tool(machine, "gcc"), **os.environ}
     # With a target of its own the flags hold for what is shipped, and not for what runs while it is built.
     subprocess.run(
         [
@@ -55,30 +64,31 @@ def cargo_build(target: Path, profile: str, *rustflags: str) -> Path:
             "--locked",
             f"--profile={profile}",
             "--package=leasehold",
-            f"--target={HOST}",
+            f"--target={triple(machine)}",
             f"--target-dir={target}",
             f"--config=build.rustflags={json.dumps([STATIC, *rustflags], ensure_ascii=False)}",
         ],
         cwd=ROOT,
+        env=environment,
         check=True,
     )
-    return target / HOST / ("debug" if profile == "dev" else profile) / "leasehold"
+    return target / triple(machine) / ("debug" if profile == "dev" else profile) / "leasehold"
 
 
-def build(target: Path, profile: str, *rustflags: str) -> Binary:
+def build(target: Path, profile: str, *rustflags: str, machine: str = NATIVE) -> Binary:
     """Builds it with a profile of Cargo.toml. `dist` is that of what is shipped."""
-    built = cargo_build(target, profile, *rustflags)
+    built = cargo_build(target, profile, *rustflags, machine=machine)
     # By the tool of the C compiler: what Cargo strips keeps its table of symbols, a fifth of the file.
     path = built.with_name("leasehold-stripped")
-    subprocess.run(["strip", "--strip-all", "-o", path, built], check=True)
+    subprocess.run([tool(machine, "strip"), "--strip-all", "-o", path, built], check=True)
     size = path.stat().st_size
     if profile == "dist" and size > BYTES_MAX:
         raise SystemExit(f"{path} has {size:,} bytes, more than {BYTES_MAX:,}")
     # To look up a name, the C library loads modules of the machine. In a static program that ends the process on many machines.
-    symbols = subprocess.run(["nm", built], check=True, stdout=subprocess.PIPE, text=True).stdout.split()
+    symbols = subprocess.run([tool(machine, "nm"), built], check=True, stdout=subprocess.PIPE, text=True).stdout.split()
     if "main" not in symbols:
         raise SystemExit(f"{built} has no symbol table, so its resolver cannot be checked")
     if "getaddrinfo" in symbols:
         raise SystemExit(f"{built} lets the C library look up names: use leasehold_platform::names")
-    version = subprocess.run([path, "--version"], check=True, stdout=subprocess.PIPE, text=True).stdout.split()[1]
-    return Binary(path, version, platform.machine())
+    printed = subprocess.run([*emulator(machine), path, "--version"], check=True, stdout=subprocess.PIPE, text=True)
+    return Binary(path, printed.stdout.split()[1], machine)

@@ -6,9 +6,9 @@ import hashlib
 
 from binary import ROOT, Binary
 from files import EPOCH, File, gzipped, tar, with_folders
-from pages import pages
+from machines import ARCHITECTURES
+from pages import operator_files, pages
 
-ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 # The package does not own the config file: dpkg would ask which one to keep whenever this example changes.
 EXAMPLE_CONFIG = "usr/share/leasehold/leasehold.toml"
 # The service is not started: the operator must first configure the peers.
@@ -56,7 +56,10 @@ def build(binary: Binary) -> tuple[str, bytes]:
         File("etc/leasehold", None, 0o755),
         File(EXAMPLE_CONFIG, (ROOT / "deploy/leasehold.toml").read_bytes()),
         File("usr/share/doc/leasehold/copyright", (ROOT / "LICENSE").read_bytes()),
+        *binary.licenses("usr/share/doc/leasehold"),
         *pages("usr/share/doc/leasehold"),
+        # Minimal systems configure dpkg to drop /usr/share/doc, so nothing that must work may be only there.
+        *operator_files("usr/share/leasehold"),
         *binary.pages(),
     ]
     contents = [(file, file.content) for file in with_folders(files) if file.content is not None]

@@ -1,4 +1,4 @@
-"""A container image that podman, skopeo and docker load: the binary and nothing else."""
+"""A container image that podman, skopeo and docker load: the binary and its licenses."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ from typing import Any
 
 from binary import Binary
 from files import File, gzipped, tar
+from machines import ARCHITECTURES
 
-ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 USER = 10001
 DATA = "var/lib/leasehold"
 
@@ -18,6 +18,7 @@ def build(binary: Binary) -> tuple[str, bytes]:
     """Name and content of an archive that has the image in both layouts: that of the OCI, and that of `docker save`."""
     root = [
         File("usr/bin/leasehold", binary.path.read_bytes(), 0o755),
+        *binary.licenses("usr/share/doc/leasehold"),
         File("etc/passwd", f"root:x:0:0::/:/\nleasehold:x:{USER}:{USER}::/{DATA}:/\n".encode()),
         File("etc/group", f"root:x:0:\nleasehold:x:{USER}:\n".encode()),
         # Names that the container runtime writes down count before those of a name server.

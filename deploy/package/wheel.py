@@ -29,6 +29,7 @@ Requires-Python: >=3.8
         (f"{PROJECT}-{binary.version}.data/scripts/leasehold", binary.path.read_bytes(), 0o755),
         (f"{information}/METADATA", metadata.encode(), 0o644),
         (f"{information}/WHEEL", f"Wheel-Version: 1.0\nGenerator: leasehold\nRoot-Is-Purelib: false\n{tags}".encode(), 0o644),
+        *((file.path, file.content or b"", file.mode) for file in binary.licenses(f"{information}/licenses")),
     ]
     record = "".join(f"{path},sha256={digest(content)},{len(content)}\n" for path, content, _ in files)
     files.append((f"{information}/RECORD", f"{record}{information}/RECORD,,\n".encode(), 0o644))
