@@ -10,12 +10,27 @@ import (
 	"testing"
 )
 
-// TestInstallFromGitServer runs the commands of README.md, with git redirecting the server's URL to a local bare repository without tags.
+func TestInstallFromGitHub(t *testing.T) {
+	block := regexp.MustCompile("(?s)```sh\n(go mod edit -replace leasehold=(github.com/[^/]+/[^/]+)/.*?)```")
+	commands := block.FindStringSubmatch(readFile(t, "README.md"))
+	if commands == nil {
+		t.Fatal("README.md has no commands for GitHub")
+	}
+	t.Setenv("GOPRIVATE", commands[2])
+	checkInstall(t, commands[2], commands[1])
+}
+
 func TestInstallFromGitServer(t *testing.T) {
 	commands := regexp.MustCompile("(?s)```sh\n(export GOPRIVATE.*?)```").FindStringSubmatch(readFile(t, "README.md"))
 	if commands == nil {
 		t.Fatal("README.md has no commands for a git server")
 	}
+	placeholders := strings.NewReplacer("HOST", "git.example.org", "PATH", "infra/leasehold")
+	checkInstall(t, "git.example.org/infra/leasehold", placeholders.Replace(commands[1]))
+}
+
+// checkInstall runs the commands, with git redirecting the repository's URL to a local bare repository without tags.
+func checkInstall(t *testing.T, repository, commands string) {
 	dir, program := t.TempDir(), t.TempDir()
 	checkout, bare := filepath.Join(dir, "checkout"), filepath.Join(dir, "leasehold.git")
 	runCommand(t, dir, "mkdir", "-p", "checkout/clients")
@@ -34,7 +49,7 @@ func TestInstallFromGitServer(t *testing.T) {
 	defer proxy.Close()
 	for name, value := range map[string]string{
 		"GIT_CONFIG_COUNT": "3",
-		"GIT_CONFIG_KEY_0": "url.file://" + bare + ".insteadOf", "GIT_CONFIG_VALUE_0": "https://git.example.org/infra/leasehold",
+		"GIT_CONFIG_KEY_0": "url.file://" + bare + ".insteadOf", "GIT_CONFIG_VALUE_0": "https://" + repository,
 		"GIT_CONFIG_KEY_1": "protocol.allow", "GIT_CONFIG_VALUE_1": "never",
 		"GIT_CONFIG_KEY_2": "protocol.file.allow", "GIT_CONFIG_VALUE_2": "always",
 		"HTTP_PROXY": proxy.URL, "HTTPS_PROXY": proxy.URL, "NO_PROXY": "", "no_proxy": "",
@@ -46,7 +61,7 @@ func TestInstallFromGitServer(t *testing.T) {
 	main := "package main\n\nimport \"leasehold\"\n\nfunc main() { println(leasehold.ErrHeld.Error()) }\n"
 	must(t, os.WriteFile(filepath.Join(program, "main.go"), []byte(main), 0o600))
 	runCommand(t, program, "go", "mod", "init", "example/program")
-	runCommand(t, program, "sh", "-ec", strings.NewReplacer("HOST", "git.example.org", "PATH", "infra/leasehold").Replace(commands[1]))
+	runCommand(t, program, "sh", "-ec", commands)
 	if output := runCommand(t, program, "go", "run", "."); !strings.Contains(output, "the lock is held") {
 		t.Errorf("unexpected output: %s", output)
 	}

@@ -72,7 +72,7 @@ class ReadmeTest(unittest.TestCase):
         self.assertEqual((result.returncode, result.stdout, result.stderr), (143, "held\n", ""))
 
     def test_install_command_works_with_a_bare_repository(self):
-        (command,) = re.findall(r"^pip install .*", README.read_text(encoding="utf-8"), re.M)
+        (command,) = re.findall(r'^pip install "git.*', README.read_text(encoding="utf-8"), re.M)
         with tempfile.TemporaryDirectory() as directory:
             environment = {
                 **{name: value for name, value in os.environ.items() if not name.startswith("GIT_")},

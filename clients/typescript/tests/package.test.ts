@@ -37,7 +37,7 @@ test("the built package works for ES modules, CommonJS and TypeScript", async ()
     cpSync(`${PACKAGE}../../LICENSE`, join(checkout, "LICENSE"));
     symlinkSync(`${PACKAGE}node_modules`, join(checkout, "clients/typescript/node_modules"));
     writeFileSync(join(directory, "package.json"), '{ "private": true }');
-    const [, commands = ""] = /^```sh\n(.*?)^```/ms.exec(readFileSync(`${PACKAGE}README.md`, "utf8")) ?? [];
+    const [, commands = ""] = /^```sh\n(npm --prefix.*?)^```/ms.exec(readFileSync(`${PACKAGE}README.md`, "utf8")) ?? [];
     await run("sh", ["-ec", `${NPM_SETTINGS}; LEASEHOLD="$1"\n${commands}`, "sh", checkout], directory);
     rmSync(checkout, { recursive: true });
     assert.equal(JSON.parse(readFileSync(join(directory, "node_modules/leasehold/package.json"), "utf8")).scripts, undefined);
