@@ -4,10 +4,12 @@ on:
   pull_request:
   push:
     branches: [main]
+  # A release waits for these checks.
+  workflow_call:
 permissions:
   contents: read
 concurrency:
-  group: ci-${{ github.ref }}
+  group: ci-${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 env:
   # Pinned, so that the lints of a new Rust release do not fail an unrelated change.
