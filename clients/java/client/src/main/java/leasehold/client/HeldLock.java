@@ -253,7 +253,7 @@ public final class HeldLock implements AutoCloseable {
 
     private LockLostException lossException() {
         isLossReported = true;
-        return new LockLostException(Outcomes.toLoss(handle.names(), handle.lossStatus()));
+        return new LockLostException(Outcomes.toLoss(handle.names(), handle.status()));
     }
 
     /** Returns the comma-separated lock names. */

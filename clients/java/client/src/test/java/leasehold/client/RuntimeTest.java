@@ -24,6 +24,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 
 /** Tests what needs a node: the client's use of the JVM's clocks and threads, and what the fake lacks. */
@@ -70,6 +71,16 @@ class RuntimeTest {
         suspendedNanos.addAndGet(HOURS.toNanos(1));
         assertEquals(Loss.Reason.EXPIRED, lock.loss().get().reason());
         assertThrows(LockLostException.class, lock::close);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"1, 2, MAX_HOLD", "2, 1, EXPIRED"})
+    void earlierLimitIsReasonOfLossAfterBothHavePassed(int maxHold, int timeLimit, Loss.Reason reason)
+            throws Exception {
+        var request = locks.exclusive("a").ttl(Duration.ofHours(10)).maxHold(Duration.ofHours(maxHold));
+        var loss = request.acquire().expireAfter(Duration.ofHours(timeLimit)).loss();
+        suspendedNanos.addAndGet(HOURS.toNanos(3));
+        assertEquals(reason, loss.get().reason());
     }
 
     @Test

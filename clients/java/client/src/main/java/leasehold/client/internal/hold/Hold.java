@@ -59,8 +59,8 @@ public final class Hold {
 
     private Fields grant = Fields.EMPTY;
     private List<String> tokens = List.of();
-    private long localDeadline = -Clock.NEVER;
-    private long maxHoldEndsAt = Clock.NEVER;
+    private Deadline deadline = Deadline.NOT_GRANTED;
+    private Deadline maxHold = Deadline.NONE;
     /** Whether the maximum hold has passed, and the work may still be running. No request is sent until the release. */
     private boolean isLapsing;
 
@@ -115,8 +115,12 @@ public final class Hold {
     }
 
     HoldStatus status(String error) {
-        return new HoldStatus(
-                state, localDeadline, tokens, grant, reason, lastResponse, error, localDeadline >= maxHoldEndsAt);
+        return new HoldStatus(state, deadline, tokens, grant, reason, lastResponse, error);
+    }
+
+    /** Returns when the locks are lost unless they are renewed. */
+    Deadline deadline() {
+        return deadline;
     }
 
     long startedAt() {
@@ -182,20 +186,17 @@ public final class Hold {
     long wakeAt() {
         long earliest = current != null ? current.overdueAt() : dueAt();
         return switch (state) {
-            case HELD -> Math.min(earliest, localDeadline);
+            case HELD -> Math.min(earliest, deadline.at());
             case WAITING -> Math.min(earliest, giveUpAt());
             default -> Math.min(earliest, abandonReleaseAt());
         };
     }
 
-    /**
-     * Marks the locks as expired. The application has observed the expiry, so it is final even if a renewal has since
-     * succeeded.
-     */
-    void expire(long now) {
-        if (state == State.HELD) {
-            isLapsing = Math.min(now, localDeadline) >= maxHoldEndsAt;
-            end(State.LOST, isLapsing ? HoldStatus.MAX_HOLD : "expired", now);
+    /** Marks the locks as lost if the given deadline has passed. */
+    void expireIfDue(Deadline due, long now) {
+        if (state == State.HELD && now >= due.at()) {
+            isLapsing = due.reason().equals(HoldStatus.MAX_HOLD);
+            end(State.LOST, due.reason(), now);
         }
     }
 
@@ -303,8 +304,8 @@ public final class Hold {
     }
 
     private void checkDeadlines(long now) {
-        if (state == State.HELD && now >= localDeadline) {
-            expire(now);
+        if (state == State.HELD) {
+            expireIfDue(deadline, now);
         } else if (isQueued() && retries.isEmpty() && !isStateStale && now >= spec.deadline()) {
             end(State.REFUSED, "timeout", now);
         } else if (state == State.WAITING && now >= giveUpAt()) {
@@ -429,12 +430,12 @@ public final class Hold {
             end(State.LOST, "unknown", now);
         } else {
             if (state == State.WAITING) {
-                maxHoldEndsAt = Math.min(now + spec.maxHold(), Clock.NEVER);
+                maxHold = Deadline.after(spec.maxHold(), now, HoldStatus.MAX_HOLD);
             }
             state = State.HELD;
             tokens = granted;
             grant = response;
-            localDeadline = Math.min(Math.max(localDeadline, leaseEnd), maxHoldEndsAt);
+            deadline = new Deadline(Math.max(deadline.at(), leaseEnd), HoldStatus.EXPIRED).limitedBy(maxHold);
             recordSuccess(request);
         }
         return true;

@@ -160,7 +160,11 @@ final class HoldDriver {
         if (hold.isFinished()) {
             timer.cancel();
         } else {
-            long dueAt = hold.state() == State.HELD ? Math.min(hold.wakeAt(), handle.timeLimit()) : hold.wakeAt();
+            long dueAt = hold.wakeAt();
+            if (hold.state() == State.HELD) {
+                dueAt = Math.min(
+                        dueAt, handle.effectiveDeadline(hold.deadline()).at());
+            }
             wakeAt = Math.max(dueAt, now);
             timer.setAt(dueAt);
         }

@@ -39,7 +39,9 @@ public final class HoldHandle {
 
     private volatile HoldStatus status = HoldStatus.INITIAL;
     private volatile boolean isLockNeeded = true;
-    private volatile boolean isExpired;
+    /** The deadline that a thread has seen pass, or null. It is final, even if a renewal succeeds later. */
+    private volatile Deadline passedDeadline;
+
     private volatile boolean isAbandoned;
     private boolean suppressesResult;
     /** The threads other than {@link #holderThread} that have used the locks, or null. Guarded by this object. */
@@ -50,8 +52,8 @@ public final class HoldHandle {
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
     private volatile boolean isScoped;
-    /** When the locks expire in spite of renewals. */
-    private volatile long timeLimit = Clock.NEVER;
+    /** Unlike the maximum hold, any thread may move it at any time, so it is not part of the state machine. */
+    private volatile Deadline timeLimit = Deadline.NONE;
 
     /**
      * Creates the hold and starts it immediately.
@@ -159,14 +161,15 @@ public final class HoldHandle {
     public HoldStatus status() {
         long now = engine.clock.now(); // Read the clock first: a renewal may race with this call.
         var snapshot = status;
-        if (snapshot.state() == State.HELD && (isExpired || now >= expiresAt(snapshot))) {
-            if (!isExpired) {
-                isExpired = true; // Expiry is final, even if a renewal succeeds later.
+        var deadline = effectiveDeadline(snapshot.deadline());
+        // Another thread may have seen the deadline pass since the clock was read.
+        if (snapshot.state() == State.HELD && (deadline == passedDeadline || now >= deadline.at())) {
+            if (passedDeadline == null) {
+                passedDeadline = deadline;
                 reportLoss();
                 driver.wake();
             }
-            boolean isMaxHold = snapshot.endsAtMaxHold() && snapshot.localDeadline() <= timeLimit;
-            return snapshot.withState(State.LOST, isMaxHold ? HoldStatus.MAX_HOLD : "expired");
+            return snapshot.withState(State.LOST, deadline.reason());
         }
         if (isAbandoned && !snapshot.tokens().isEmpty()) {
             return snapshot.withState(State.LOST, "released");
@@ -183,7 +186,7 @@ public final class HoldHandle {
     /** Returns whether the application has not released the locks, and their lease still protects its work. */
     boolean isInUse() {
         return isLockNeeded
-                && (!isExpired && status.state() == State.HELD
+                && (passedDeadline == null && status.state() == State.HELD
                         || status().reason().equals(HoldStatus.MAX_HOLD));
     }
 
@@ -204,7 +207,10 @@ public final class HoldHandle {
     /** Returns the nanoseconds until the local deadline, or 0 if the locks are not held. */
     public long remaining() {
         var snapshot = status();
-        return snapshot.state() == State.HELD ? Math.max(expiresAt(snapshot) - engine.clock.now(), 0) : 0;
+        if (snapshot.state() != State.HELD) {
+            return 0;
+        }
+        return Math.max(effectiveDeadline(snapshot.deadline()).at() - engine.clock.now(), 0);
     }
 
     /**
@@ -250,7 +256,7 @@ public final class HoldHandle {
 
     public void expireAfter(long delay) {
         if (isHeld()) {
-            timeLimit = Math.min(engine.clock.now() + delay, Clock.NEVER);
+            timeLimit = Deadline.after(delay, engine.clock.now(), HoldStatus.TIME_LIMIT);
             driver.wake();
         }
     }
@@ -275,14 +281,6 @@ public final class HoldHandle {
     /** Returns whether running work will release the locks after it has been notified of a loss. */
     boolean hasWork() {
         return isScoped || interrupter.isArmed();
-    }
-
-    /** Like {@link #status}, but distinguishes the time limit from other expiries. */
-    public HoldStatus lossStatus() {
-        var snapshot = status();
-        return snapshot.reason().equals("expired") && isPastTimeLimit()
-                ? snapshot.with(snapshot.state(), HoldStatus.TIME_LIMIT)
-                : snapshot;
     }
 
     /** Applies a {@code lost} response without waiting for the next renewal. Must be called on the event loop. */
@@ -320,16 +318,17 @@ public final class HoldHandle {
         return isLockNeeded;
     }
 
-    long timeLimit() {
-        return timeLimit;
+    /** Returns the one deadline that applies, given that of the state machine. */
+    Deadline effectiveDeadline(Deadline ofHold) {
+        var passed = passedDeadline;
+        return passed != null ? passed : ofHold.limitedBy(timeLimit);
     }
 
     /** Applies any expiry or release that other threads have flagged. Returns the current time. */
     long applyUserEvents(Hold hold) {
-        long now = engine.clock.now();
-        if (isExpired || now >= timeLimit) {
-            hold.expire(now);
-        }
+        var deadline = effectiveDeadline(hold.deadline());
+        long now = engine.clock.now(); // Read last, so that it is not before a deadline that has passed.
+        hold.expireIfDue(deadline, now);
         if (!isLockNeeded && releaseDelay > 0) {
             hold.releaseAfter(releaseDelay, now);
         } else if (!isLockNeeded) {
@@ -358,17 +357,9 @@ public final class HoldHandle {
     }
 
     void reportLoss() {
-        if (!isPastTimeLimit()) {
+        if (!status().reason().equals(HoldStatus.TIME_LIMIT)) {
             interrupter.trigger();
         }
-        engine.callbacks.execute(() -> loss.complete(lossStatus()));
-    }
-
-    private long expiresAt(HoldStatus snapshot) {
-        return Math.min(snapshot.localDeadline(), timeLimit);
-    }
-
-    private boolean isPastTimeLimit() {
-        return timeLimit <= Math.min(engine.clock.now(), status.localDeadline());
+        engine.callbacks.execute(() -> loss.complete(status()));
     }
 }

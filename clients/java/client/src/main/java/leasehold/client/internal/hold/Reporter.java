@@ -87,7 +87,7 @@ public final class Reporter {
                 holdTime = Duration.ofNanos(now - startedAt).minus(waitTime);
             }
             if (handle.status().state() == State.LOST) {
-                report(Outcome.LOST, holdTime, handle.lossStatus());
+                report(Outcome.LOST, holdTime, handle.status());
             } else if (hold.isClosed()) { // Until then, the response to the release may still reveal a loss.
                 report(Outcome.RELEASED, holdTime, null);
             }

@@ -147,7 +147,7 @@ class VectorsTest {
             var status = hold.status("");
             var actual = new HashMap<String, Object>();
             actual.put("state", hold.state().name().toLowerCase(Locale.ROOT));
-            actual.put("left_ms", Math.max(0, Math.round((status.localDeadline() - clock.now()) / 1e6)));
+            actual.put("left_ms", Math.max(0, Math.round((status.deadline().at() - clock.now()) / 1e6)));
             actual.put(
                     "token", status.tokens().isEmpty() ? null : status.tokens().get(0));
             actual.put("reason", hold.reason());
