@@ -11,22 +11,27 @@ import (
 )
 
 func TestInstallFromGitHub(t *testing.T) {
-	block := regexp.MustCompile("(?s)```sh\n(go mod edit -replace leasehold=(github.com/[^/]+/[^/]+)/.*?)```")
-	commands := block.FindStringSubmatch(readFile(t, "README.md"))
-	if commands == nil {
-		t.Fatal("README.md has no commands for GitHub")
-	}
-	t.Setenv("GOPRIVATE", commands[2])
-	checkInstall(t, commands[2], commands[1])
+	commands := readmeCommands(t, "go mod edit -replace leasehold=github.com/")
+	repository := regexp.MustCompile("github.com/[^/]+/[^/]+").FindString(commands)
+	t.Setenv("GOPRIVATE", repository)
+	checkInstall(t, repository, commands)
 }
 
 func TestInstallFromGitServer(t *testing.T) {
-	commands := regexp.MustCompile("(?s)```sh\n(export GOPRIVATE.*?)```").FindStringSubmatch(readFile(t, "README.md"))
-	if commands == nil {
-		t.Fatal("README.md has no commands for a git server")
-	}
 	placeholders := strings.NewReplacer("HOST", "git.example.org", "PATH", "infra/leasehold")
-	checkInstall(t, "git.example.org/infra/leasehold", placeholders.Replace(commands[1]))
+	checkInstall(t, "git.example.org/infra/leasehold", placeholders.Replace(readmeCommands(t, "export GOPRIVATE")))
+}
+
+// readmeCommands returns the shell block of README.md that starts with the prefix.
+func readmeCommands(t *testing.T, prefix string) string {
+	t.Helper()
+	for _, block := range codeBlocks(readFile(t, "README.md"), "sh") {
+		if strings.HasPrefix(block, prefix) {
+			return block
+		}
+	}
+	t.Fatalf("README.md has no commands that start with %q", prefix)
+	return ""
 }
 
 // checkInstall runs the commands, with git redirecting the repository's URL to a local bare repository without tags.

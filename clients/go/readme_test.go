@@ -55,15 +55,15 @@ func buildReadmePrograms(t *testing.T) (first, snippets string) {
 	client, err := os.Getwd()
 	must(t, err)
 	names := []string{"first", "acquire", "wait", "job", "elect", "slot", "nested", "follow", "goroutines", "fake", "top-level"}
-	blocks := regexp.MustCompile("(?s)```go\n(.*?)```").FindAllStringSubmatch(readFile(t, "README.md")+readFile(t, checkout.Path(t, "docs/clients.md")), -1)
+	blocks := codeBlocks(readFile(t, "README.md")+readFile(t, checkout.Path(t, "docs/clients.md")), "go")
 	if len(blocks) != len(names) {
 		t.Fatalf("got %d code blocks, want %v", len(blocks), names)
 	}
 	for i, name := range names {
 		if name == "first" {
-			first = blocks[i][1]
+			first = blocks[i]
 		} else {
-			snippets += fmt.Sprintf("%q: func(ctx context.Context) error {\n%s},\n", name, blocks[i][1])
+			snippets += fmt.Sprintf("%q: func(ctx context.Context) error {\n%s},\n", name, blocks[i])
 		}
 	}
 	dir := t.TempDir()
@@ -76,6 +76,15 @@ func buildReadmePrograms(t *testing.T) (first, snippets string) {
 	runCommand(t, dir, "go", "get", "leasehold")
 	runCommand(t, dir, "go", "build", "-o", "bin/", "./...")
 	return filepath.Join(dir, "bin", "first"), filepath.Join(dir, "bin", "snippets")
+}
+
+// codeBlocks returns the text of each fenced block in this language.
+func codeBlocks(page, language string) []string {
+	var blocks []string
+	for _, match := range regexp.MustCompile("(?s)```"+language+"\n(.*?)```").FindAllStringSubmatch(page, -1) {
+		blocks = append(blocks, match[1])
+	}
+	return blocks
 }
 
 func readFile(t *testing.T, path string) string {

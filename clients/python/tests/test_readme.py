@@ -47,10 +47,14 @@ COMMAND
 """
 
 
+def examples_after(heading: str) -> list[str]:
+    return re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8").partition(heading)[2], re.S)
+
+
 class ReadmeTest(unittest.TestCase):
     def test_every_example_runs(self):
         address = dev_node.address()
-        examples = re.findall(r"```python\n(.*?)```", README.read_text(encoding="utf-8"), re.S)
+        examples = examples_after("# Leasehold for Python")
         self.assertEqual(len(examples), len(OUTPUTS))
         programs = [
             subprocess.Popen(
@@ -65,7 +69,7 @@ class ReadmeTest(unittest.TestCase):
                 self.assertEqual(re.sub(r"token \d+", "token N", output), expected)
 
     def test_shutdown_example_keeps_the_lock_while_its_pool_works(self):
-        (example,) = re.findall(r"### Shutdown.*?```python\n(.*?)```", README.read_text(encoding="utf-8"), re.S)
+        example = examples_after("### Shutdown")[0]
         program = example.replace('        print("exporting", part)\n', SIGNALED_WORK).replace('"exports"', '"signaled"')
         environment = {**os.environ, "LEASEHOLD_HTTP": dev_node.address()}
         result = subprocess.run([sys.executable, "-c", program], env=environment, capture_output=True, text=True, timeout=60)

@@ -8,6 +8,7 @@ import { basename, join } from "node:path";
 import { test } from "node:test";
 import { promisify } from "node:util";
 
+import { readmeBlocks } from "./code-blocks.js";
 import { PACKAGE } from "./real-node.js";
 
 const NPM_SETTINGS = "export npm_config_offline=true npm_config_audit=false npm_config_fund=false";
@@ -37,7 +38,7 @@ test("the built package works for ES modules, CommonJS and TypeScript", async ()
     cpSync(`${PACKAGE}../../LICENSE`, join(checkout, "LICENSE"));
     symlinkSync(`${PACKAGE}node_modules`, join(checkout, "clients/typescript/node_modules"));
     writeFileSync(join(directory, "package.json"), '{ "private": true }');
-    const [, commands = ""] = /^```sh\n(npm --prefix.*?)^```/ms.exec(readFileSync(`${PACKAGE}README.md`, "utf8")) ?? [];
+    const commands = readmeBlocks("sh").find((block) => block.startsWith("npm --prefix")) ?? "";
     await run("sh", ["-ec", `${NPM_SETTINGS}; LEASEHOLD="$1"\n${commands}`, "sh", checkout], directory);
     rmSync(checkout, { recursive: true });
     assert.equal(JSON.parse(readFileSync(join(directory, "node_modules/leasehold/package.json"), "utf8")).scripts, undefined);

@@ -2,10 +2,11 @@
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { test } from "node:test";
 import { promisify } from "node:util";
 
+import { readmeBlocks } from "./code-blocks.js";
 import { listen, NEEDS_NODE, PACKAGE, startRealNode } from "./real-node.js";
 
 const OPTIONS = ["--module", "NodeNext", "--target", "ES2022", "--lib", "ES2022,ESNext.Disposable", "--types", "node", "--strict"];
@@ -13,7 +14,7 @@ const OPTIONS = ["--module", "NodeNext", "--target", "ES2022", "--lib", "ES2022,
 const run = promisify(execFile);
 
 test("the README examples compile and run", async (context) => {
-  const examples = [...readFileSync(`${PACKAGE}README.md`, "utf8").matchAll(/^```ts\n(.*?)^```/gms)].map(([, code = ""]) => code);
+  const examples = readmeBlocks("ts");
   const { address } = await listen(context, (request, response) => void request.resume().on("end", () => response.end("3 orders")));
 
   const directory = `${PACKAGE}build/readme/`;
