@@ -58,7 +58,7 @@ async def main_thread_lock(trial: Trial, way: str, use: str) -> None:
     await leave(driver, way)
     is_kept = use != "none" or way == "sigterm"
     require_equal(await cluster.tokens(lock), [hold.token] if is_kept else [])
-    require_equal(any(f"exiting without releasing {lock}" in line for line in driver.host.errors), is_kept)
+    require_equal(any(f"{lock}, which stays held until" in line for line in driver.host.errors), is_kept)
     if way != "sigterm":
         await hold.expect("lost" if is_kept else "exited")
 

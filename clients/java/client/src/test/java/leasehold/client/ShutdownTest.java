@@ -12,6 +12,7 @@ import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
 import java.time.Duration;
+import java.util.Scanner;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
@@ -101,20 +102,32 @@ class ShutdownTest {
                     isWorking.await();
                 }
                 case "draining-executor", "endless-executor" -> startExecutor();
+                case "endless-until-hook" -> {
+                    var reader = Locks.fromEnvironment();
+                    Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+                        new Scanner(System.in).hasNext(); // Block until the test closes stdin.
+                        lock.releaseInBackground();
+                        awaitRelease(reader);
+                    }));
+                    System.out.println("works");
+                    new CountDownLatch(1).await();
+                }
                 case "waiting-hook" -> {
                     // The hook ends only after the release, so it must not count as a user of the lock.
                     var reader = Locks.fromEnvironment();
-                    Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-                        while (reader.get("orders").isHeld()) {
-                            Thread.yield();
-                        }
-                    }));
+                    Runtime.getRuntime().addShutdownHook(new Thread(() -> awaitRelease(reader)));
                 }
                 default -> {
                     System.in.read(); // Block until the test closes stdin.
                     System.out.println("still held: " + lock.isHeld());
                     lock.close();
                 }
+            }
+        }
+
+        private static void awaitRelease(Locks reader) {
+            while (reader.get("orders").isHeld()) {
+                Thread.yield();
             }
         }
 
@@ -231,6 +244,18 @@ class ShutdownTest {
         assertEquals(143, program.waitFor());
         assertNotEquals(0, holderToken(observer, "orders"));
         assertTrue(output.readLine().contains("orders, which stays held until it is closed or its lease expires"));
+    }
+
+    @Test
+    void reportAtShutdownAllowsForReleaseByAnotherHook() throws Exception {
+        var output = start("endless-until-hook");
+        assertEquals("works", output.readLine());
+        program.toHandle().destroy();
+        var report = output.readLine();
+        assertTrue(report.startsWith("leasehold: not yet released at shutdown: orders"), report);
+        program.getOutputStream().close();
+        assertEquals(143, program.waitFor());
+        assertEquals(0, holderToken(observer, "orders"));
     }
 
     @Test

@@ -7,7 +7,11 @@ import java.util.Set;
 /** Distinguishes the application's threads from those of the JVM and of this library. */
 public final class Threads {
     private static final Set<String> JVM_GROUPS = Set.of("system", "InnocuousThreadGroup");
+    // Neither the JDK nor Spring has an API that identifies these threads, so their names must do.
+    private static final String MAIN_NAME = "main";
     private static final String LAUNCHER_NAME = "DestroyJavaVM";
+    private static final Set<String> SPRING_HOOK_NAMES =
+            Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
 
     private Threads() {}
 
@@ -47,6 +51,14 @@ public final class Threads {
      */
     public static boolean isLauncher(Thread thread) {
         return thread != null && thread.getName().equals(LAUNCHER_NAME);
+    }
+
+    public static boolean isMain(Thread thread) {
+        return thread.getName().equals(MAIN_NAME);
+    }
+
+    public static boolean isSpringHook(Thread thread) {
+        return SPRING_HOOK_NAMES.contains(thread.getName());
     }
 
     static void runCallback(Runnable task) {

@@ -184,7 +184,7 @@ public final class HoldHandle {
     }
 
     /** Returns whether the application has not released the locks, and their lease still protects its work. */
-    boolean isInUse() {
+    boolean isOpen() {
         return isLockNeeded
                 && (passedDeadline == null && status.state() == State.HELD
                         || status().reason().equals(HoldStatus.MAX_HOLD));
@@ -279,7 +279,7 @@ public final class HoldHandle {
     }
 
     /** Returns whether running work will release the locks after it has been notified of a loss. */
-    boolean hasWork() {
+    boolean hasTask() {
         return isScoped || interrupter.isArmed();
     }
 
@@ -290,7 +290,7 @@ public final class HoldHandle {
 
     /** Reports a loss to the holder, so that its work stops. The locks stay held until the holder closes them. */
     void stopWork() {
-        if (isInUse()) {
+        if (isOpen()) {
             isAbandoned = true;
             reportLoss();
         }

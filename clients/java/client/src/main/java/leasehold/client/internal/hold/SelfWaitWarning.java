@@ -48,7 +48,7 @@ public final class SelfWaitWarning {
         var threadLocks = new HashSet<ThreadLock>();
         List<HoldHandle> waiters = new ArrayList<>();
         for (var hold : engine.holds()) {
-            if (hold.isInUse()) {
+            if (hold.isOpen()) {
                 for (var name : hold.names()) {
                     heldSince.merge(name, hold.grantedAt, Math::min);
                     threadLocks.add(new ThreadLock(hold.holderThread(), name));
