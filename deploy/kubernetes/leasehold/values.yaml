@@ -5,7 +5,7 @@ replicaCount: 3
 
 image:
   repository: leasehold
-  # Default: the chart's appVersion.
+  # Default: the chart's appVersion. Put it in quotes: YAML reads 0.10 as the number 0.1.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
