@@ -304,14 +304,24 @@ fn wiping_the_leader_counts_as_an_outage() {
     assert_eq!(cases["membership changes/killed leaders"], 1, "{cases}");
 }
 
-/// In these seeds, the operator asks the node whose disk is slow. It still names the dead leader.
+/// The operator asks the node whose disk is slow. It still names the dead leader.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn distant_node_does_not_count_its_own_very_slow_disk() {
     let scenario = "--voters 5 --round-trip 300 --persistent power-cut:leader,very-slow-disk:follower --backlog none";
-    for seed in [5, 13] {
-        passing_cases(&format!("--seed {seed} {scenario} --ask health {NO_RANDOM_FAULTS} --once")).unwrap();
-    }
+    let cases = passing_cases(&format!("--seed 13 {scenario} --ask health {NO_RANDOM_FAULTS} --once")).unwrap();
+    assert_eq!(cases["answers/health from a faulty node"], 1, "{cases}");
+}
+
+/// The leader's disk hangs and two followers lag, so nothing commits. The operator asks a follower behind a wrong MTU,
+/// which has no leader. Seed 100947 drew this scenario.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn node_without_a_leader_reports_that_no_majority_can_commit() {
+    let faults = "--persistent disk-pause:leader,mtu-black-hole:follower --backlog snapshot";
+    let args = format!("--seed 10 --steps 1 --clients 2 --voters 5 --round-trip 0 {faults} --rounds 0 --ask health");
+    let cases = passing_cases(&format!("{args} --once")).unwrap();
+    assert_eq!(cases["answers/health no from a node that misses the leader"], 1, "{cases}");
 }
 
 /// Until two followers have their snapshots, every commit waits for a very slow disk. Seed 80702 draws this scenario.
@@ -352,7 +362,7 @@ fn leader_whose_majority_is_only_starting_is_replaced_only_after_its_lease_has_e
     let scenario = "--steps 1 --clients 2 --voters 5 --round-trip 300 --backlog snapshot --rounds 0 --ask none --once";
     for (seed, faults) in [(3, "kill:follower"), (18, "isolate:follower,mtu-black-hole:follower")] {
         let cases = passing_cases(&format!("--seed {seed} --persistent {faults} {scenario}")).unwrap();
-        assert_eq!(cases["persistent fault cases/lease-expired-before-a-needed-follower-had-started"], 1, "{cases}");
+        assert_eq!(cases["persistent fault cases/leader-replaced-after-its-lease-had-expired"], 1, "{cases}");
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Result;
 use leasehold_cli_support::exit::Exit;
 use leasehold_cli_support::health::{HealthReport, StopCheck, Verdict};
-use leasehold_client::{Acquisition, Client, ClientOptions, Error, Wait, cluster_status, remove_node};
+use leasehold_client::{Acquisition, Client, ClientOptions, Error, Role, Wait, cluster_status, remove_node};
 use leasehold_platform::simulation;
 use leasehold_testkit::clock::Moment;
 use rand::Rng;
@@ -139,6 +139,21 @@ impl PersistentFaultRun<'_, '_> {
         let text = format!("node {} reports {report:?}", status.node_id);
         let is_yes = report.exit != Exit::Unavailable;
         self.record_answer(Question::Health, if is_yes { "yes" } else { "no" }, &text);
+        let has_leader_elsewhere = status.nodes.iter().any(|node| node.role() == Role::Leader);
+        for (case, applies) in [
+            ("health from a faulty node", scenario.is_faulty(status.node_id)),
+            (
+                "health no from a node that misses the leader",
+                !is_yes && status.leader.is_none() && has_leader_elsewhere,
+            ),
+        ] {
+            self.run.env.monitor.record_cases(&format!("answers/{case}"), applies.into());
+        }
+        // The status has no field for this, so the simulation reads the report as an operator would. If the wording
+        // changes, the check requires new grants at the memory limit, and fails.
+        if is_yes && !report.reason.contains("new locks are rejected") {
+            self.probes.values().for_each(|probe| probe.measurements.lock().fallback_lease = None);
+        }
         // The worst case is that the nodes without a problem fail.
         nodes.sort_by_key(|id| scenario.is_faulty(*id) || scenario.lagging.contains(id));
         nodes.truncate(status.failures_tolerated.unwrap_or(0) as usize);
@@ -234,9 +249,6 @@ impl PersistentFaultRun<'_, '_> {
         for node in dispensable_nodes {
             let loses_power = question == Question::Health && self.random.random();
             self.inject_fault(if loses_power { SimFault::PowerCut } else { SimFault::Kill }, *node);
-        }
-        if question == Question::Health && !text.contains("new locks are rejected") {
-            self.probes.values().for_each(|probe| probe.measurements.lock().fallback_lease = None);
         }
         self.start_load();
         self.probes.values().for_each(|probe| probe.measurements.lock().latencies.clear());

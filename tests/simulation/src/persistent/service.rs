@@ -91,7 +91,7 @@ impl PersistentFaultRun<'_, '_> {
             ("multiple-sites", (!self.run.env.topology.round_trip.is_zero()).into()),
             ("on-preferred-leader", is_preferred.into()),
             ("leader-replaced-soon-after-a-step-down", (follows_step_down && changes > 0).into()),
-            ("lease-expired-before-a-needed-follower-had-started", (caused_by_raft > 0).into()),
+            ("leader-replaced-after-its-lease-had-expired", (caused_by_raft > 0).into()),
             ("leader-changes", changes as u64),
         ] {
             monitor.record_cases(&format!("persistent fault cases/{case}"), count);
