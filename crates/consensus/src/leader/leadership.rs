@@ -168,16 +168,19 @@ impl Leadership {
         if let Some(age) = self.quorum_contact_age() {
             let lease = self.network.transport.timing.scale_timeout(self.election_max);
             self.was_own_lease_expired.store(age > lease, Ordering::Relaxed);
-            return age <= self.scaled_contact_timeout();
+            return self.is_recent(age);
         }
         self.network.snapshots.transfers.clear();
-        !self.network.stance.get().cannot_follow
-            && self.leader_contact_age().is_some_and(|age| age <= self.scaled_contact_timeout())
+        !self.network.stance.get().cannot_follow && self.leader_contact_age().is_some_and(|age| self.is_recent(age))
+    }
+
+    fn is_recent(&self, contact_age: Duration) -> bool {
+        contact_age <= self.scaled_contact_timeout()
     }
 
     /// Returns whether this node is the leader, but no quorum has responded to it recently.
     pub(super) fn has_lost_quorum(&self) -> bool {
-        self.quorum_contact_age().is_some_and(|age| age > self.scaled_contact_timeout())
+        self.quorum_contact_age().is_some_and(|age| !self.is_recent(age))
     }
 
     /// Returns whether this node's own leader lease has expired, if it is the leader. openraft then falls silent for a
