@@ -104,7 +104,7 @@ jobs:
         with:
           name: ${{ matrix.tier }}-${{ matrix.jdk }}
           path: |
-            target/evidence
+            target/artifacts
             target/nemesis
             target/zoo
             tests/fuzz/artifacts

@@ -196,7 +196,7 @@ fn write_reports(input: &ReportInput<'_>, report: &RunReport, matches_expectatio
     print_progress(&report.summary());
     if !matches_expectation {
         print_progress(&format!("{}\n{}", verdict.report, verdict.violations.join("\n")));
-        print_progress(&format!("the evidence is kept in {}", dir.display()));
+        print_progress(&format!("the artifacts are in {}", dir.display()));
         print_progress(&format!("{} faults; repeat with: {}", plan.steps.len(), options.repro_command));
         print_progress(&format!("or the same plan with: {} --plan {}/plan.json", options.repro_command, dir.display()));
     } else if !options.keep_output {

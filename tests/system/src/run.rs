@@ -140,7 +140,7 @@ impl TestRun {
             return Ok(());
         }
         let artifacts_dir = save_artifacts(&self.name, self.seed, &checker_input, &self.cluster, &report)?;
-        ensure!(report.is_clean(), "the evidence is kept in {}:\n{report}", artifacts_dir.display());
+        ensure!(report.is_clean(), "the artifacts are in {}:\n{report}", artifacts_dir.display());
         ensure!(are_covered, "some of {required_invariants:?} had nothing to show:\n{report}");
         Ok(())
     }
@@ -187,7 +187,7 @@ fn save_artifacts(
     cluster: &Cluster,
     report: &Report,
 ) -> Result<PathBuf> {
-    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/evidence").join(format!("{name}-{seed}"));
+    let dir = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../target/artifacts").join(format!("{name}-{seed}"));
     fs::create_dir_all(&dir)?;
     checker_input.history.write(BufWriter::new(File::create(dir.join("history.jsonl"))?))?;
     fs::write(dir.join("report.txt"), report.to_string())?;

@@ -161,7 +161,7 @@ async fn kill_and_restart_leader(cluster: &mut Cluster, program: &mut Program) -
 }
 
 fn save_holds(holds: &[Hold]) -> Result<String> {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/evidence");
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/artifacts");
     fs::create_dir_all(dir)?;
     let path = format!("{dir}/dapr-holds.txt");
     let lines: Vec<String> = holds.iter().map(|hold| format!("{hold:?}")).collect();

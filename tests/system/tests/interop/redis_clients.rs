@@ -455,7 +455,7 @@ fn print_hold_summary(holds: &[Hold]) {
 }
 
 fn save_holds(holds: &[Hold]) -> Result<String> {
-    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/evidence");
+    let dir = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/artifacts");
     fs::create_dir_all(dir)?;
     let path = format!("{dir}/redis-clients-holds.txt");
     let lines: Vec<String> = holds.iter().map(|hold| format!("{hold:?}")).collect();

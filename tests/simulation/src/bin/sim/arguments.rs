@@ -26,7 +26,7 @@ pub(super) const USAGE: &str =
   --without FAULTS  skip these comma-separated faults when they are drawn
   --only FAULT  every fault that is drawn is this one
   --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; two with a comma between them; or any, or none (any in half of the seeds, none with --only)
-  --backlog KIND  what followers lack when lasting faults begin: none, few-entries, log or snapshot (drawn from the seed)
+  --backlog KIND  what followers lack when persistent faults begin: none, few-entries, log or snapshot (drawn from the seed)
   --rounds N    how often a minority gets several faults, which then heal; 0 skips that (1, or 5 to 6 in a quarter of the seeds; 0 with --only)
   --ask QUESTION  what an operator asks at the end: none, health, can-stop, can-stop-wait or remove (drawn from the seed, none with --only)
   --plain-raft  only election timeouts replace a leader once the persistent fault begins
