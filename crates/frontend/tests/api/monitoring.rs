@@ -1,6 +1,6 @@
 //! Checks that the rules in `deploy/monitoring` refer only to metrics and runbook sections that exist.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use crate::metrics::documented_metrics;
@@ -20,14 +20,12 @@ fn metric_names(text: &str) -> BTreeSet<String> {
     names.map(|name| name.strip_suffix("_bucket").unwrap_or(name).to_owned()).collect()
 }
 
-/// Returns the anchors of a Markdown page's headings.
-fn heading_anchors(page: &str) -> BTreeSet<String> {
-    let headings = page
-        .lines()
-        .filter_map(|line| line.trim_start_matches('#').strip_prefix(' ').filter(|_| line.starts_with('#')));
+/// Returns the text of each section of a Markdown page, by the anchor of its heading.
+fn sections_by_anchor(page: &str) -> BTreeMap<String, &str> {
     let letters =
         |heading: &str| heading.chars().filter(|c| c.is_alphanumeric() || " -".contains(*c)).collect::<String>();
-    headings.map(|heading| letters(heading).to_lowercase().replace(' ', "-")).collect()
+    let sections = page.split("\n##").filter_map(|section| section.split_once('\n'));
+    sections.map(|(heading, text)| (letters(heading).trim().to_lowercase().replace(' ', "-"), text)).collect()
 }
 
 #[test]
@@ -45,15 +43,15 @@ fn rules_and_dashboard_use_only_existing_metrics() {
 #[test]
 fn every_alert_has_action_and_runbook_link() {
     let (rules, page) = (read_repo_file("deploy/monitoring/alerts.yaml"), read_repo_file("docs/runbook.md"));
-    let anchors = heading_anchors(&page);
+    let sections = sections_by_anchor(&page);
     let alerts: Vec<&str> = rules.split("- alert: ").skip(1).collect();
     assert!(!alerts.is_empty());
     for alert in alerts {
         let name = alert.lines().next().unwrap();
         let value = |key: &str| alert.lines().find_map(|line| line.trim().strip_prefix(key)).unwrap_or_default();
         assert!(value("action: ").len() > 20, "{name} has no action text");
-        let section = value("runbook: docs/runbook.md#");
-        assert!(anchors.contains(section), "{name}: no section #{section}");
-        assert!(page.contains(&format!("| `{name}` |")), "{name} is not in the table of docs/runbook.md");
+        let anchor = value("runbook: docs/runbook.md#");
+        assert!(sections.contains_key(anchor), "{name}: no section #{anchor}");
+        assert!(sections[anchor].contains(&format!("`{name}`")), "docs/runbook.md#{anchor} does not name {name}");
     }
 }

@@ -8,7 +8,6 @@ use leasehold_system_tests::transcript::IdMap;
 use leasehold_system_tests::{DevNode, code_blocks, lock_default_ports, programs};
 use leasehold_testkit::cluster::leasehold_binary;
 use leasehold_testkit::workspace_root;
-use serde_json::{Deserializer, Value};
 
 use crate::cluster_script::ClusterScript;
 
@@ -63,20 +62,6 @@ fn readme_lock_from_grpcurl_survives_partition() -> Result<()> {
     ensure!(output.status.success() && stderr.contains("is cut off from the others"), "{stdout}{stderr}");
     let token = find_token(&stdout.replace('"', " "))?;
     ensure!(stdout.matches(&token).count() == 2, "Hold and get should show the same token: {stdout}");
-    Ok(())
-}
-
-#[test]
-fn readme_curl_commands_acquire_renew_and_release() -> Result<()> {
-    if Command::new("curl").arg("--version").output().is_err() {
-        leasehold_testkit::report_skipped("curl is not installed; its commands in docs/clients.md are not run");
-        return Ok(());
-    }
-    let output = DevNode::start()?.run_shell(&code_block_after("Acquire a lock from any language")?)?;
-    let responses = Deserializer::from_str(&output).into_iter::<Value>().collect::<Result<Vec<_>, _>>()?;
-    let [acquired, renewed, released] = &responses[..] else { anyhow::bail!("not three answers: {output}") };
-    ensure!(acquired["state"] == "held" && renewed["state"] == "held" && released["released"] == true, "{output}");
-    ensure!(acquired["locks"] == renewed["locks"], "the locks differ: {output}");
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use super::page::{METRICS_HEADING, Recipe};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn opentelemetry_exports_wait_and_hold_times() -> Result<()> {
-    let program = Recipe::read(METRICS_HEADING)?.next_block("python")?;
+    let program = Recipe::read_from("reference/clients.md", METRICS_HEADING)?.next_block("python")?;
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     let Some(program) = programs::python_command(&program, &["opentelemetry.sdk"], dir.path())? else { return Ok(()) };
     let mut host = Host::start("app", dir.path(), &dev, program)?;

@@ -8,6 +8,7 @@ use leasehold_testkit::workspace_root;
 
 /// The recipe headings. Each recipe has its own test.
 pub(crate) const SCHEDULER_HEADING: &str = "One scheduler for several hosts";
+pub(crate) const APSCHEDULER_HEADING: &str = "A scheduler in the program";
 pub(crate) const MIGRATIONS_HEADING: &str = "Migrations at pod startup";
 pub(crate) const CRON_HEADING: &str = "Cron jobs and scripts";
 pub(crate) const DEPLOY_HEADING: &str = "Deploys and Terraform";
@@ -52,7 +53,7 @@ impl Drop for Recipe {
 #[test]
 fn every_recipe_is_tested() -> Result<()> {
     let on_page: BTreeSet<String> = page_code_blocks("recipes.md")?.into_iter().map(|block| block.heading).collect();
-    let tested = [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING, METRICS_HEADING];
+    let tested = [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING];
     let tested: BTreeSet<String> = tested.into_iter().chain([SYSTEMD_HEADING, CI_HEADING]).map(str::to_owned).collect();
     ensure!(on_page == tested, "the page has {on_page:?}, the tests {tested:?}");
     Ok(())

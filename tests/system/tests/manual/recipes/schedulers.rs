@@ -10,7 +10,7 @@ use leasehold_testkit::third_party::tools;
 use rustix::process::Signal;
 
 use super::host::{Host, wait_for_first_to_print, wait_for_waiters};
-use super::page::{Recipe, SCHEDULER_HEADING};
+use super::page::{APSCHEDULER_HEADING, Recipe, SCHEDULER_HEADING};
 
 /// A Celery task that is due every second. Prints a line each time the task is published.
 const CELERY_TASKS: &str = r#"
@@ -38,8 +38,7 @@ async fn kill_active_host(mut hosts: Vec<Host>, dev: &DevNode, lock: &str, marke
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn celery_beat_runs_on_one_host_and_fails_over() -> Result<()> {
-    let mut recipe = Recipe::read(SCHEDULER_HEADING)?;
-    let (command, _) = (recipe.next_block("sh")?, recipe.next_block("python")?);
+    let command = Recipe::read(SCHEDULER_HEADING)?.next_block("sh")?;
     let Some(python) = tools::find_python(&["celery"])? else { return Ok(()) };
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     fs::write(dir.path().join("tasks.py"), CELERY_TASKS)?;
@@ -60,8 +59,7 @@ async fn celery_beat_runs_on_one_host_and_fails_over() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apscheduler_runs_on_one_host_and_stops_when_lock_is_lost() -> Result<()> {
-    let mut recipe = Recipe::read(SCHEDULER_HEADING)?;
-    let (_, program) = (recipe.next_block("sh")?, recipe.next_block("python")?);
+    let program = Recipe::read_from("reference/clients.md", APSCHEDULER_HEADING)?.next_block("python")?;
     let (dev, dir) = (DevNode::start()?, tempfile::tempdir()?);
     let mut hosts = Vec::new();
     for name in ["anna", "ben", "carla"] {

@@ -16,20 +16,21 @@ use rustix::fs::{FlockOperation, flock};
 use rustix::process::Signal;
 
 use super::host::Host;
-use super::page::{CI_HEADING, LEADER_HEADING, page_code_blocks};
+use super::page::{APSCHEDULER_HEADING, CI_HEADING, LEADER_HEADING, METRICS_HEADING, page_code_blocks};
 
 /// Text that identifies each code block of docs/recipes.md that works under a lock, and the name of that lock.
-const RECIPES: [(&str, &str); 9] = [
+const RECIPES: [(&str, &str); 7] = [
     ("celery -A", "celery-beat"),
-    ("apscheduler", "jobs"),
     ("bin/worker", "billing-worker"),
     ("./migrate", "shop/migrations"),
     ("bin/backup", "backup"),
     ("./deploy", "shop/deploy"),
     ("terraform apply", "terraform/prod"),
     ("def lead", "report"),
-    ("opentelemetry", "orders/42"),
 ];
+/// The heading of each such block in docs/reference/clients.md, and the name of its lock.
+const REFERENCE_RECIPES: [(&str, &str); 3] =
+    [(APSCHEDULER_HEADING, "jobs"), (LEADER_HEADING, "report"), (METRICS_HEADING, "orders/42")];
 /// Its child ignores both signals, and so outlasts it by two seconds.
 const SHELL_WORK: &str = r#"#!/bin/sh
 cd "$HOME"
@@ -136,7 +137,8 @@ async fn interrupt_every_recipe(signal: Signal) -> Result<()> {
     }
     let (blocks, mut headings) = (page_code_blocks("recipes.md")?, BTreeSet::new());
     let reference = page_code_blocks("reference/clients.md")?;
-    let mut recipes = vec![(reference.iter().find(|block| block.heading == LEADER_HEADING), "report")];
+    let in_reference = |(heading, lock)| (reference.iter().find(|block| block.heading == heading), lock);
+    let mut recipes = Vec::from(REFERENCE_RECIPES.map(in_reference));
     recipes.extend(RECIPES.map(|(text, lock)| (blocks.iter().find(|block| block.text.contains(text)), lock)));
     for (block, lock) in recipes {
         let block = block.with_context(|| format!("no recipe uses {lock}"))?;

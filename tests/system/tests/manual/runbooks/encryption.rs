@@ -1,5 +1,5 @@
-//! The runbooks in docs/security.md. Clients generate load throughout, and each rolling restart ends by killing the
-//! leader.
+//! The runbooks that turn on TLS and change the secret. Clients generate load throughout, and each rolling restart ends
+//! by killing the leader.
 
 use std::fs;
 

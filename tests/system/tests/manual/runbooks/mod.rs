@@ -1,4 +1,4 @@
-//! Follows the runbooks in docs/run.md, docs/runbook.md, docs/security.md and docs/reference/operations.md on real
+//! Follows the runbooks in docs/run.md, docs/runbook.md, docs/security.md and the reference on real
 //! clusters, running the documented commands in order.
 //!
 //! After each runbook, the cluster must be healthy, tolerate as many node failures as its size allows, and still have a
@@ -23,7 +23,7 @@ use leasehold_system_tests::acquire_cluster_permit;
 use leasehold_testkit::workspace_root;
 
 use deployment::Deployment;
-use page::{DEPLOYMENT_PAGE, OPERATIONS_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};
+use page::{DEPLOYMENT_PAGE, OPERATIONS_PAGE, PERMISSIONS_PAGE, RUNBOOK_PAGE, Runbook, SECURITY_PAGE, parse_runbooks};
 
 /// Runbooks that give instructions but contain no commands.
 const RUNBOOKS_WITHOUT_COMMANDS: [&str; 1] = ["Frequent elections or slow writes"];
@@ -86,15 +86,14 @@ fn read_runbooks(page: &'static str) -> Result<Vec<Runbook>> {
     Ok(parse_runbooks(page, &text))
 }
 
-/// Returns the runbook that bootstraps a three-node cluster.
-fn bootstrap_runbook() -> Result<Runbook> {
-    let found = read_runbooks(DEPLOYMENT_PAGE)?.into_iter().find(|runbook| runbook.heading == "Three nodes");
-    found.context("no bootstrap runbook")
+fn find_runbook(page: &'static str, heading: &str) -> Result<Runbook> {
+    let found = read_runbooks(page)?.into_iter().find(|runbook| runbook.heading == heading);
+    found.with_context(|| format!("{page} has no section {heading:?}"))
 }
 
 /// Bootstraps a three-node cluster as documented.
 async fn bootstrap_cluster(deployment: &mut Deployment) -> Result<()> {
-    Box::pin(bootstrap::bootstrap_three_nodes(deployment, &mut bootstrap_runbook()?)).await?;
+    Box::pin(bootstrap::bootstrap_three_nodes(deployment, &mut find_runbook(DEPLOYMENT_PAGE, "Three nodes")?)).await?;
     deployment.wait_until_healthy().await.map(drop)
 }
 
@@ -121,15 +120,10 @@ async fn tls_and_secret_rotation_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut deployment = Deployment::new()?;
     Box::pin(bootstrap::bootstrap_with_systemd(&mut deployment)).await?;
-    for mut runbook in read_runbooks(SECURITY_PAGE)? {
-        let location = format!("{SECURITY_PAGE}:{}: {}", runbook.line, runbook.heading);
-        match runbook.heading.as_str() {
-            "Convert a running cluster" => Box::pin(encryption::convert_to_tls(&mut deployment, &mut runbook)).await,
-            "Change the secret" => Box::pin(encryption::rotate_secret(&mut deployment, &mut runbook)).await,
-            _ => continue,
-        }
-        .context(location)?;
-    }
-    ensure!(deployment.is_encrypted(), "{SECURITY_PAGE} no longer has runbooks");
+    let mut turn_on_tls = find_runbook(PERMISSIONS_PAGE, "Turn on TLS")?;
+    Box::pin(encryption::convert_to_tls(&mut deployment, &mut turn_on_tls)).await.context(PERMISSIONS_PAGE)?;
+    let mut change_secret = find_runbook(SECURITY_PAGE, "Change the secret")?;
+    Box::pin(encryption::rotate_secret(&mut deployment, &mut change_secret)).await.context(SECURITY_PAGE)?;
+    ensure!(deployment.is_encrypted(), "the cluster should use TLS");
     deployment.ensure_serving().await
 }

@@ -8,6 +8,7 @@ use leasehold_markdown::{code_blocks, heading, inline_code, prose_lines};
 pub(crate) const DEPLOYMENT_PAGE: &str = "docs/run.md";
 pub(crate) const RUNBOOK_PAGE: &str = "docs/runbook.md";
 pub(crate) const OPERATIONS_PAGE: &str = "docs/reference/operations.md";
+pub(crate) const PERMISSIONS_PAGE: &str = "docs/reference/permissions.md";
 pub(crate) const SECURITY_PAGE: &str = "docs/security.md";
 
 /// Inline code counts as a command if it starts with one of these programs. Commands in fenced blocks are recognized
@@ -40,13 +41,14 @@ const KNOWN_PROGRAMS: [&str; 22] = [
 const PROGRAMS_WITHOUT_ARGS: [&str; 2] = ["date", "dmesg"];
 
 /// Commands, or whole programs, that these tests do not run, each with the reason.
-const SKIPPED_COMMANDS: [(&str, &str); 12] = [
+const SKIPPED_COMMANDS: [(&str, &str); 13] = [
     ("leasehold lock", "names a verb"),
     ("leasehold serve", "names a verb"),
     ("deploy/local/cluster.sh", "tests/system/tests/manual/walkthrough.rs runs it"),
     ("deploy/monitoring/prometheus.sh", "tests/scripts/deploy/monitoring runs it"),
     ("systemctl start", "names a verb"),
     ("kubectl", "needs Kubernetes; tests/scripts/deploy/kubernetes runs docs/kubernetes.md"),
+    ("docker load -i FILE", "needs Docker; deploy/package/check reads the image with skopeo"),
     ("timedatectl", "changes the clock of the machine"),
     ("dmesg", "reports on the whole machine"),
     ("iostat", "reports on the whole machine"),
