@@ -106,7 +106,7 @@ pub(super) fn record(
             count_grant(timeline, token, now)?;
         }
         Event::Releasing { token, request } => {
-            let (stale, _) = timeline.uninformed.filter(|(_, until)| now < *until)?;
+            let stale = timeline.stale_leaders_mut().find(|stale| stale.uninformed_until > Some(now))?.token;
             let hold = timeline.holds.get(&stale)?;
             let copy = hold.copy().filter(|_| token == Some(stale) || request.as_ref() == Some(&hold.request))?;
             timeline.count_rejection(copy, |_, token| token == stale)?;

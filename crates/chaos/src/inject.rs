@@ -145,7 +145,8 @@ impl Injector<'_> {
             self.cluster.wait_for_leader(&Dialer::tcp()).await?;
         }
         self.end_fault();
-        self.recorder.update(|timeline, _| timeline.uninformed = None);
+        self.recorder
+            .update(|timeline, _| timeline.stale_leaders_mut().for_each(|stale| stale.uninformed_until = None));
         self.set(Conditions::heal);
         Ok(())
     }

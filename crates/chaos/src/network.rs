@@ -36,7 +36,7 @@ pub(super) struct Conditions {
     /// A copy that reaches no node, or a node that reaches no other node. Its traffic is held back, as by TCP.
     pub(super) isolated: Option<Party>,
     /// A holder whose responses are held back in the same way, so that it does not learn of a force-release.
-    pub(super) uninformed: Option<Requester>,
+    pub(super) responses_withheld_from: Option<Requester>,
     pub(super) copy_delay: Duration,
     pub(super) peer_delay: Duration,
     /// The nodes that a load balancer's health check would exclude.
@@ -211,7 +211,11 @@ impl Link {
             tokio::time::sleep(delay).await;
         }
         let is_withheld = |conditions: &Conditions| {
-            is_response && conditions.uninformed.zip(self.requester).is_some_and(|(holder, it)| holder.includes(it))
+            is_response
+                && conditions
+                    .responses_withheld_from
+                    .zip(self.requester)
+                    .is_some_and(|(holder, it)| holder.includes(it))
         };
         self.wait_until(|conditions| !self.is_cut(conditions) && !is_withheld(conditions)).await;
         if is_response && let Some(copy) = &self.copy {

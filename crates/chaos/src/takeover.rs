@@ -37,6 +37,8 @@ struct Victim {
     copy: usize,
     frozen: Frozen,
     frozen_at: Duration,
+    /// Whether its responses are withheld, so that it cannot learn of its force-release from the cluster.
+    is_uninformed: bool,
 }
 
 impl Victim {
@@ -84,8 +86,9 @@ impl Injector<'_> {
             let is_open = recorder.read(|timeline| timeline.open.contains(&hold.token));
             if let Some(tree) = self.copies[holder.copy - 1].tree().filter(|_| is_open) {
                 let frozen = tree.freeze(holder.process);
+                let is_uninformed = aim.kind == FORCE_RELEASE && group.is_leader();
                 let is_hit = if aim.kind == FORCE_RELEASE {
-                    self.set(|conditions| conditions.uninformed = group.is_leader().then_some(holder));
+                    self.set(|conditions| conditions.responses_withheld_from = is_uninformed.then_some(holder));
                     // This may be the group's first grant with a minimum hold.
                     recorder.read(|timeline| self.budget.can_force(timeline.groups.get(aim.group)))
                         && self.operator.force_release(&hold).await
@@ -93,9 +96,9 @@ impl Injector<'_> {
                     timeout(RELEASE_IN_FLIGHT, self.wait_for_end(hold.token)).await.is_err()
                 };
                 if is_hit {
-                    return Some(Victim { hold, copy: holder.copy, frozen, frozen_at });
+                    return Some(Victim { hold, copy: holder.copy, frozen, frozen_at, is_uninformed });
                 }
-                self.set(|conditions| conditions.uninformed = None);
+                self.set(|conditions| conditions.responses_withheld_from = None);
             }
             (aim.fraction, aim.since) = (aim.fraction * 0.8, recorder.now());
         }
@@ -176,19 +179,23 @@ impl Injector<'_> {
             .update(|timeline, now| holds.iter().for_each(|token| _ = count_takeover(timeline, now, &victim, *token)));
         self.end_fault();
         self.set(|conditions| conditions.isolated = None);
-        let is_uninformed = self.network.conditions.borrow().uninformed.is_some();
-        // A client renews after a third of the TTL, so it has more than another third left.
-        let uninformed = is_uninformed.then_some((hold.token, victim.frozen_at + hold.ttl / 3));
-        recorder.update(|timeline, _| timeline.uninformed = uninformed);
+        if victim.is_uninformed {
+            recorder.update(|timeline, _| {
+                if let Some(stale) = timeline.stale_leaders_mut().find(|stale| stale.token == hold.token) {
+                    // A client renews after a third of the TTL, so it has more than another third left.
+                    stale.uninformed_until = Some(victim.frozen_at + hold.ttl / 3);
+                }
+            });
+        }
         if is_forced && victim.frozen.resume_except(hold.holder().and_then(|holder| holder.process)) {
             sleep_precisely(work.min(WORKER_HEAD_START)).await;
         }
-        let copy = victim.copy;
+        let Victim { copy, is_uninformed, .. } = victim;
         drop(victim);
         // The stale holder and its successor finish their work undisturbed.
         sleep_precisely(group.job_time().unwrap_or_default()).await;
         if is_uninformed {
-            let rejection = recorder.wait_for(|timeline| timeline.copies[copy].stale_token.is_none().then_some(()));
+            let rejection = recorder.wait_for(|timeline| timeline.copies[copy].stale_leader.is_none().then_some(()));
             let _is_not_rejected_yet = timeout(UNINFORMED_TIME, rejection).await;
         }
     }

@@ -141,8 +141,17 @@ pub(super) struct CopyRecord {
     pub(super) omitted_lines: u64,
     /// When the copy last received or released a lock.
     pub(super) last_progress: Duration,
-    /// The token with which the copy last ran as a stale leader, until its rejection has been counted.
-    pub(super) stale_token: Option<u64>,
+    /// The copy's last run as a stale leader, until its rejection has been counted.
+    pub(super) stale_leader: Option<StaleLeader>,
+}
+
+/// A leader that runs although another has taken over its lock.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct StaleLeader {
+    pub(super) token: u64,
+    /// Until this time, neither the cluster nor its own clock can reveal the loss to it. If it releases the lock by
+    /// then, its storage has rejected it.
+    pub(super) uninformed_until: Option<Duration>,
 }
 
 impl CopyRecord {
@@ -183,9 +192,6 @@ pub(super) struct Timeline {
     pub(super) locks_taken: u64,
     /// When a copy first received one.
     pub(super) first_grant: Option<Duration>,
-    /// The token of a stale leader that cannot learn of its loss from the cluster, and until when its own clock cannot
-    /// reveal it either. If it releases the lock by then, its storage has rejected it.
-    pub(super) uninformed: Option<(u64, Duration)>,
     /// Whether the run is over, so that leaders release their locks, too.
     pub(super) is_stopping: bool,
     pub(super) last_delivered: Option<u64>,
@@ -239,9 +245,13 @@ impl Timeline {
         group.stale_holders += u64::from(has_run);
         group.leader_takeovers += u64::from(group.is_leader());
         if has_run && group.is_leader() {
-            self.copies[copy].stale_token = Some(token);
+            self.copies[copy].stale_leader = Some(StaleLeader { token, uninformed_until: None });
         }
         Some(())
+    }
+
+    pub(super) fn stale_leaders_mut(&mut self) -> impl Iterator<Item = &mut StaleLeader> {
+        self.copies.iter_mut().filter_map(|copy| copy.stale_leader.as_mut())
     }
 
     /// Counts a line of a copy's output if it shows that the fence has rejected a stale leader. Once several groups
@@ -255,8 +265,9 @@ impl Timeline {
 
     /// Counts the rejection of the copy's stale token, at most once.
     pub(super) fn count_rejection(&mut self, copy: usize, is_rejected: impl Fn(&Self, u64) -> bool) -> Option<()> {
-        let token = self.copies[copy].stale_token.filter(|token| is_rejected(self, *token))?;
-        self.copies[copy].stale_token = None;
+        let token =
+            self.copies[copy].stale_leader.map(|stale| stale.token).filter(|token| is_rejected(self, *token))?;
+        self.copies[copy].stale_leader = None;
         self.groups.get_mut(self.holds.get(&token)?.group?).rejections += 1;
         Some(())
     }

@@ -247,6 +247,7 @@ mod tests {
 
     use super::*;
     use crate::plan::FREEZE_HOLDER;
+    use crate::timeline::StaleLeader;
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -329,7 +330,7 @@ mod tests {
                 timeline.log(59_000, "lost", json!({ "token": token }));
                 let leader = timeline.groups.get_mut(timeline.holds[&token].group.unwrap());
                 (leader.takeovers, leader.stale_holders) = (leader.takeovers + 1, leader.stale_holders + 1);
-                timeline.copies[1].stale_token = Some(token);
+                timeline.copies[1].stale_leader = Some(StaleLeader { token, uninformed_until: None });
                 for _ in 0..2 {
                     timeline.count_fence_error(printing_copy, &line.replace('#', &token.to_string()));
                 }
@@ -427,8 +428,8 @@ mod tests {
             timeline.grant(59_000, 1, "jobs", 100);
             timeline.log(59_000, "lost", json!({ "token": 100 }));
             timeline.holds.get_mut(&100).unwrap().request = "leader".to_owned();
-            timeline.copies[1].stale_token = Some(100);
-            timeline.uninformed = uninformed_until.map(|seconds| (100, Duration::from_secs(seconds)));
+            let uninformed_until = uninformed_until.map(Duration::from_secs);
+            timeline.copies[1].stale_leader = Some(StaleLeader { token: 100, uninformed_until });
             (0..2).for_each(|_| timeline.log(at, "releasing", release.clone()));
             assert_eq!(timeline.groups.get(timeline.holds[&100].group.unwrap()).rejections, rejections, "{release}");
         }
