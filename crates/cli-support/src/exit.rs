@@ -148,9 +148,10 @@ fn to_flag_error(field: &str, message: &str) -> String {
 
 /// Replaces each number in `text`, interpreted as milliseconds, with a human-readable duration.
 fn humanize_millis(text: &str) -> String {
-    let word = |word: &str| match word.parse() {
-        Ok(ms) => humantime::format_duration(Duration::from_millis(ms)).to_string(),
-        Err(_) => word.to_owned(),
+    let word = |word: &str| {
+        let number = word.trim_end_matches([':', ',', ';']);
+        let Ok(ms) = number.parse() else { return word.to_owned() };
+        format!("{}{}", humantime::format_duration(Duration::from_millis(ms)), &word[number.len()..])
     };
     text.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }
@@ -221,6 +222,10 @@ mod tests {
         assert_eq!(
             translate("ttl_ms", "ttl_ms: 5 is not between 100 and 9"),
             "--ttl: 5ms is not between 100ms and 9ms"
+        );
+        assert_eq!(
+            translate("min_hold_ms", "min_hold_ms: 518400000 is above the maximum of 86400000: use less"),
+            "--min-hold: 6days is above the maximum of 1day: use less"
         );
         assert_eq!(translate("locks[0].name", "locks[0].name: must not be empty"), "NAME: must not be empty");
         assert_eq!(translate("locks[1].name", "locks[1].name: is named twice"), "NAME 2: is named twice");
