@@ -44,7 +44,7 @@ impl EndpointCheck {
     }
 
     /// Returns whether a client with these addresses would reach no node without `node`, although others are up.
-    pub fn depends_on(&self, node: u64) -> bool {
+    pub(super) fn depends_on(&self, node: u64) -> bool {
         !self.problems.is_empty() && self.responding.iter().all(|id| *id == node)
     }
 

@@ -6,7 +6,7 @@ use leasehold_platform::stop_queue::EntryKind;
 
 use super::quorum::{self, Quorum};
 use super::stop_queue::{QueueError, RESERVATION_TTL, StopQueue, StoppingNodes};
-use super::{CheckError, fetch_status};
+use super::{CheckError, EndpointCheck, fetch_status};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
@@ -30,17 +30,44 @@ pub struct StopCheck {
     pub queue_rejection: Option<String>,
     /// Since when the node to be stopped has responded without a leader.
     cut_off_since: Option<Moment>,
+    endpoints: EndpointCheck,
 }
 
 impl StopCheck {
     /// `node` defaults to the node that responds. With `reserves`, later checks count an approval by this one.
     pub fn new(options: ClientOptions, node: Option<u64>, reserves: bool) -> Self {
         let queue = StopQueue::new(&options);
-        Self { options, node, reserves, queue, queue_rejection: None, cut_off_since: None }
+        Self {
+            options,
+            node,
+            reserves,
+            queue,
+            queue_rejection: None,
+            cut_off_since: None,
+            endpoints: EndpointCheck::default(),
+        }
+    }
+
+    /// Tries every address in the options. From then on, the node cannot stop while clients reach no other.
+    pub async fn probe_endpoints(&mut self) {
+        self.endpoints = EndpointCheck::run(&self.options).await;
+    }
+
+    pub fn endpoints(&self) -> &EndpointCheck {
+        &self.endpoints
     }
 
     /// Checks once, and returns the verdict with its reason.
     pub async fn run(&mut self) -> Result<(Verdict, String), CheckError> {
+        // Trying the addresses can take seconds, so it must not follow an approval.
+        if self.only_reachable_node().is_some() {
+            Box::pin(self.probe_endpoints()).await;
+        }
+        if let Some(node) = self.only_reachable_node() {
+            let problems = self.endpoints.problems.join("; ");
+            let reason = format!("node {node} cannot stop, as clients reach no other: {problems}");
+            return Ok((Verdict::NeededForQuorum, reason));
+        }
         let status = fetch_status(&self.options).await?;
         let node = *self.node.get_or_insert(status.node_id);
         let alone = check_can_stop(&status, node, &StoppingNodes::default())?;
@@ -92,6 +119,11 @@ impl StopCheck {
     /// Gives up the position in the queue. Call this unless the stop was approved.
     pub async fn leave(&mut self) {
         self.queue.leave().await;
+    }
+
+    /// Returns the node to be stopped, if the last probe reached no other although others are up.
+    fn only_reachable_node(&self) -> Option<u64> {
+        self.node.filter(|node| self.endpoints.depends_on(*node))
     }
 
     /// Returns whether waiting for the queue would only block the remedy.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::{EXIT_TEMPFAIL, EndpointCheck, RESERVATION_TTL, StopCheck, Verdict};
+use leasehold_cli_support::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
 use leasehold_cli_support::output::{self, Format};
 use leasehold_client::clock::Clock;
 use serde::Serialize;
@@ -53,20 +53,11 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     let mut check = StopCheck::new(options.clone(), args.node, !wait.is_zero());
     let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
     let mut is_first_check = true;
-    // Trying the addresses can take seconds, so it must not follow an approval.
-    let mut endpoints = EndpointCheck::run(&options).await;
+    check.probe_endpoints().await;
     let (verdict, reason) = loop {
-        let (verdict, reason) = match args.node.filter(|node| endpoints.depends_on(*node)) {
-            Some(node) => {
-                let problems = endpoints.problems.join("; ");
-                (Verdict::NeededForQuorum, format!("node {node} cannot stop, as clients reach no other: {problems}"))
-            }
-            None => match Box::pin(check.run()).await {
-                Ok(checked) => checked,
-                Err(error) => {
-                    (Verdict::Unavailable, format!("unavailable: {}", explain_outage(&options, error).await?))
-                }
-            },
+        let (verdict, reason) = match Box::pin(check.run()).await {
+            Ok(checked) => checked,
+            Err(error) => (Verdict::Unavailable, format!("unavailable: {}", explain_outage(&options, error).await?)),
         };
         let now = clock.now();
         let is_stalled = matches!(verdict, Verdict::AllStopping | Verdict::Unavailable | Verdict::ClusterTooSmall);
@@ -90,10 +81,8 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
         }
         is_first_check = false;
         tokio::time::sleep(POLL_INTERVAL).await;
-        if args.node.is_some_and(|node| endpoints.depends_on(node)) {
-            endpoints = EndpointCheck::run(&options).await;
-        }
     };
+    let endpoints = check.endpoints();
     endpoints.print_unknown_addresses();
     for problem in endpoints.problems.iter().filter(|problem| !reason.contains(*problem)) {
         output::print_notice(&format!("leasehold: {problem}"));
