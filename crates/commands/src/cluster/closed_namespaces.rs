@@ -6,14 +6,21 @@ use serde::Serialize;
 
 /// The format level from which a namespace can be closed.
 const LEVEL_MIN: u32 = 7;
-const REDIS_OWNER: &str = "redis";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Owner {
+    Unknown,
+    Redis,
+    Cluster,
+}
 
 #[derive(Debug, Serialize)]
 pub(crate) struct ClosedNamespace {
     namespace: String,
     /// `None` if it is closed to all Redis users.
     user: Option<String>,
-    owner: &'static str,
+    owner: Owner,
     reason: String,
 }
 
@@ -31,9 +38,9 @@ impl ClosedNamespace {
         let closed = redis_moves(&options, true).await.ok()?.moves.into_iter().filter(|record| record.closed);
         let closed = closed.map(|record| Self {
             owner: match record.owner() {
-                OwningSide::Unspecified => "unknown",
-                OwningSide::Redis => REDIS_OWNER,
-                OwningSide::Cluster => "cluster",
+                OwningSide::Unspecified => Owner::Unknown,
+                OwningSide::Redis => Owner::Redis,
+                OwningSide::Cluster => Owner::Cluster,
             },
             namespace: record.namespace,
             user: Some(record.user).filter(|user| !user.is_empty()),
@@ -45,7 +52,7 @@ impl ClosedNamespace {
     /// Describes the namespaces whose clients may have no open side: after a restore, or an interrupted move to Redis.
     pub(crate) async fn find_problems(options: &ClientOptions, status: &StatusResponse) -> Vec<String> {
         match Self::list(options, status).await {
-            Some(closed) => closed.iter().filter(|it| it.owner != REDIS_OWNER).map(Self::describe).collect(),
+            Some(closed) => closed.iter().filter(|it| it.owner != Owner::Redis).map(Self::describe).collect(),
             None => vec!["no node has reported whether a namespace is closed to Redis clients".to_owned()],
         }
     }
