@@ -22,6 +22,7 @@ use crate::args::{HolderArgs, LockRequestArgs, SignalArgs};
 
 mod environment;
 mod renewal_warning;
+mod start_timeout;
 mod supervise;
 mod terminal;
 
@@ -146,6 +147,7 @@ pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
     };
     let exit = tokio::select! {
         taken = acquire_unless_nested(&client, &mut job) => Ok(taken),
+        never = start_timeout::keep_extending() => match never {},
         // Dropping the future cancels the request.
         signal = wait_for_cancellation(&mut signals, is_verbose) => Err(signal),
     };

@@ -101,17 +101,38 @@ fn lock_relays_systemd_notifications_from_main_process() {
     set_socket_passcred(&socket, true).unwrap();
     let mut service = cluster.command(["lock", "a", "--", env!("CARGO_BIN_EXE_leasehold"), "dev"]);
     let service = BackgroundProcess::start(service.env("NOTIFY_SOCKET", &path));
+    // On a slow machine, extensions of the start timeout come first.
+    let mut messages = std::iter::repeat_with(|| receive_with_sender(&socket));
+    let (text, sender) = messages.find(|(text, _)| !text.starts_with("EXTEND_TIMEOUT_USEC=")).unwrap();
+    assert!(text.starts_with("READY=1\n"), "{text}");
+    assert_eq!(sender, Some(service.pid()));
+    service.signal(Signal::TERM);
+    assert_eq!(service.wait().code, 0);
+}
+
+#[test]
+fn lock_extends_start_timeout_while_it_waits() {
+    let cluster = Cluster::start();
+    cluster.run(["acquire", "a", "--try", "--ttl", "1h"]).expect_success();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("notify");
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let standby = BackgroundProcess::start(cluster.command(["lock", "a", "--", "true"]).env("NOTIFY_SOCKET", &path));
+    assert_eq!(receive_with_sender(&socket).0, "EXTEND_TIMEOUT_USEC=100000000");
+    standby.signal(Signal::TERM);
+    assert_eq!(standby.wait().code, 143);
+}
+
+/// Returns the next message, and its sender's pid if the socket has `SO_PASSCRED`.
+fn receive_with_sender(socket: &UnixDatagram) -> (String, Option<u32>) {
     let mut text = [0; 4_096];
     let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmCredentials(1))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
-    let flags = RecvFlags::empty();
-    let length = recvmsg(&socket, &mut [IoSliceMut::new(&mut text)], &mut control, flags).unwrap().bytes;
+    let length = recvmsg(socket, &mut [IoSliceMut::new(&mut text)], &mut control, RecvFlags::empty()).unwrap().bytes;
     let sender = control.drain().find_map(|part| match part {
         RecvAncillaryMessage::ScmCredentials(sender) => Some(sender.pid.as_raw_nonzero().get().unsigned_abs()),
         _ => None,
     });
-    assert!(text[..length].starts_with(b"READY=1\n"), "{}", String::from_utf8_lossy(&text[..length]));
-    assert_eq!(sender, Some(service.pid()));
-    service.signal(Signal::TERM);
-    assert_eq!(service.wait().code, 0);
+    (String::from_utf8_lossy(&text[..length]).into_owned(), sender)
 }
