@@ -5,7 +5,7 @@ use leasehold_state_machine::{DenialReason, Principal, Role};
 use super::{CallHandler, CallTiming};
 use crate::auth::audit::{AuditAction, AuditGuard};
 use crate::auth::{ClientContext, is_known_principal};
-use crate::error::CallResult;
+use crate::error::{CallError, CallResult};
 
 /// The namespace to check for cluster-wide permissions. Only the pattern `*` matches it.
 pub(super) const ALL_NAMESPACES: &str = "*";
@@ -53,6 +53,7 @@ impl CallHandler {
     pub(super) fn check_secret(&self, client: &ClientContext) -> CallResult<()> {
         match client.principal {
             Some(Principal::ClusterSecret) => Ok(()),
+            _ if self.options.security.is_none() => Err(CallError::NoClusterSecret),
             _ => Err(client.denial_error(&self.node.state(), DenialReason::SecretRequired)),
         }
     }

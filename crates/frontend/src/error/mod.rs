@@ -25,8 +25,14 @@ pub enum CallError {
     #[error(transparent)]
     Rejected(Rejection),
     /// The client lacks permission. The call had no effect.
-    #[error(transparent)]
+    #[error("{}", describe_denial(.0))]
     Denied(Box<Denial>),
+    /// The call requires the cluster secret, but this node has none. The call had no effect.
+    #[error(
+        "this operation requires the cluster secret, but this node has none: generate one with `leasehold secret`, and \
+         restart the nodes with --secret-file as in \"Convert a running cluster\" in docs/security.md"
+    )]
+    NoClusterSecret,
     /// Submitting the command did not produce an outcome.
     #[error(transparent)]
     Submit(SubmitError),
@@ -227,6 +233,15 @@ fn format_revision(revision: &Revision) -> String {
     }
 }
 
+/// The state machine's text for a missing secret also covers a cluster without one, which has its own error here.
+fn describe_denial(denial: &Denial) -> String {
+    if denial.reason == DenialReason::SecretRequired {
+        "this operation requires the cluster secret: pass the nodes' secret file with --secret-file".to_owned()
+    } else {
+        denial.to_string()
+    }
+}
+
 impl From<SubmitError> for CallError {
     fn from(error: SubmitError) -> Self {
         match error {
@@ -328,6 +343,7 @@ impl CallError {
             | Self::UnknownPrincipal(_)
             | Self::PrincipalConflict(_)
             | Self::AdminRequired
+            | Self::NoClusterSecret
             | Self::SessionMismatch { .. }
             | Self::RevisionCompacted { .. }
             | Self::FutureRevision { .. }
@@ -351,6 +367,7 @@ impl CallError {
             Self::Denied(denial) => Some(&denial.reason),
             Self::Rejected(Rejection::Denied(denied)) => Some(denied),
             Self::AdminRequired => Some(&DenialReason::TokenRequired),
+            Self::NoClusterSecret => Some(&DenialReason::SecretRequired),
             _ => None,
         }
     }

@@ -24,6 +24,7 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
         CallError::InvalidField { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
         CallError::Rejected(rejection) => rejection_parts(rejection),
         CallError::Denied(denial) => denial_parts(&denial.reason),
+        CallError::NoClusterSecret => denial_parts(&DenialReason::SecretRequired),
         CallError::Submit(error) => submit_error_parts(error),
         CallError::Read(error) => read_error_parts(error),
         CallError::RaiseLevel(error) => match error {

@@ -53,6 +53,16 @@ async fn set_over_redis(server: &Server, name: &str) -> String {
 }
 
 #[tokio::test]
+async fn only_a_node_without_a_secret_advises_generating_one() {
+    let (with_secret, _operator) = start_server(PlaintextMode::Allowed).await;
+    for (server, has_secret) in [(with_secret, true), (Server::start().await, false)] {
+        let denied = list_access(&server.channel()).await.unwrap_err();
+        assert_eq!(denied.code(), Code::PermissionDenied);
+        assert_eq!(denied.message().contains("generate"), !has_secret, "{denied}");
+    }
+}
+
+#[tokio::test]
 async fn cluster_changes_require_cluster_secret() {
     let (server, operator) = start_server(PlaintextMode::Allowed).await;
     let denied = (Code::PermissionDenied, "ACCESS_DENIED".to_owned());
