@@ -91,6 +91,8 @@ pub struct Evaluation {
     pub observed_keys: Vec<usize>,
     /// Whether the result depends on the remaining TTL of any key.
     pub depends_on_ttl: bool,
+    /// Whether the reply is the runtime error of a script, as opposed to an error that a script returned.
+    pub has_script_failed: bool,
 }
 
 impl Evaluation {

@@ -104,7 +104,10 @@ impl Transaction {
                 Step::Script { script, keys, args, key_indices } => {
                     let outcome = script.run_in_keyspace(keyspace, key_indices.clone(), keys, args, budget)?;
                     (keyspace, budget) = (outcome.keyspace, outcome.budget);
-                    outcome.result.unwrap_or_else(Reply::Error)
+                    match outcome.result {
+                        Ok(reply) => reply,
+                        Err(error) => return Ok(keyspace.finish_with_script_failure(error)),
+                    }
                 }
             };
             if let Reply::Error(error) = reply {

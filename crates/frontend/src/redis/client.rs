@@ -74,11 +74,13 @@ pub(super) struct CommandResponse {
     pub(super) closes_connection: bool,
     /// Whether the cluster executed the command, or `None` if the command did not involve the cluster.
     pub(super) was_executed: Option<bool>,
+    /// Whether the reply is the runtime error of a script.
+    has_script_failed: bool,
 }
 
 impl From<Reply> for CommandResponse {
     fn from(reply: Reply) -> Self {
-        Self { reply, cancel_guard: None, closes_connection: false, was_executed: None }
+        Self { reply, cancel_guard: None, closes_connection: false, was_executed: None, has_script_failed: false }
     }
 }
 
@@ -335,12 +337,13 @@ impl RedisClient {
         check_mapping(server, account)?;
         let context = self.command_context(server, account, words).await;
         context.identity.count_if_anonymous();
-        let ExecutionOutput { reply, cancel_guard } = Box::pin(execute(&context, program, turn)).await?;
+        let ExecutionOutput { reply, cancel_guard, has_script_failed } =
+            Box::pin(execute(&context, program, turn)).await?;
         if account.database != 0 && cancel_guard.is_some() {
             // On failure, dropping the guard releases the locks.
             Box::pin(confirm_mapping(&context)).await?;
         }
-        Ok(CommandResponse { cancel_guard, was_executed: Some(true), ..reply.into() })
+        Ok(CommandResponse { cancel_guard, was_executed: Some(true), has_script_failed, ..reply.into() })
     }
 
     fn identity_for(&self, principal: Option<Principal>) -> auth::ClientContext {

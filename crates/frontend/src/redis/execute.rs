@@ -131,6 +131,7 @@ impl Program<'_> {
 pub(super) struct ExecutionOutput {
     pub(super) reply: Reply,
     pub(super) cancel_guard: Option<CancelGuard>,
+    pub(super) has_script_failed: bool,
 }
 
 /// Executes a program within the call's deadline. In a pipeline, first waits for the earlier commands (see `Turn`),
@@ -148,15 +149,16 @@ pub(super) async fn execute(
         let output = |reply, grants: &[v1::Grant], cancel_guard| ExecutionOutput {
             reply: fill_tokens(reply, names, &locks, grants),
             cancel_guard,
+            has_script_failed: false,
         };
         let retry = match evaluator.decide(&locks, open)? {
-            Decision::Reply(reply) => {
+            Decision::Reply { reply, has_script_failed } => {
                 if !evaluator.is_fresh() {
                     // Nothing was awaited so far, so a pipeline of such scripts would monopolize the worker thread.
                     turn.wait().await;
                     tokio::task::yield_now().await;
                 }
-                return Ok(output(reply, &[], None));
+                return Ok(ExecutionOutput { has_script_failed, ..output(reply, &[], None) });
             }
             Decision::Submit(evaluation) => {
                 match execution.submit_effect(&locks, &evaluation, evaluator.is_fresh()).await? {

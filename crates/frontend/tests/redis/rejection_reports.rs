@@ -57,6 +57,14 @@ async fn persistent_rejections_are_reported_without_arguments() {
 }
 
 #[tokio::test]
+async fn error_that_a_script_returns_is_not_reported_as_a_failure() {
+    let (server, mut client) = start_and_connect().await;
+    let reply = client.eval("return redis.error_reply('ERR busy, on @user_script:1.')", &[], &[]).await;
+    assert!(reply.expect_error().contains("busy"), "{reply:?}");
+    assert_eq!(reported(&server).await.len(), 0);
+}
+
+#[tokio::test]
 async fn probes_contention_and_unauthenticated_clients_are_not_reported() {
     let (server, mut client) = start_and_connect().await;
     assert_eq!(client.call("SET k me NX PX 60000").await, ok());

@@ -25,11 +25,16 @@ impl Keyspace<'_> {
         self.into_evaluation(Reply::Error(error), Effect::None)
     }
 
+    /// Like [`Self::finish_with_error`], for the runtime error of a script.
+    pub(crate) fn finish_with_script_failure(self, error: String) -> Evaluation {
+        Evaluation { has_script_failed: true, ..self.finish_with_error(error) }
+    }
+
     fn into_evaluation(self, reply: Reply, effect: Effect) -> Evaluation {
         // Counters and signal lists have no state that could be stale.
         let is_observed = |slot: &KeySlot<'_>| slot.is_observed && slot.role == KeyRole::Lock;
         let observed_keys = (0..self.slots.len()).filter(|key| is_observed(&self.slots[*key])).collect();
-        Evaluation { reply, effect, observed_keys, depends_on_ttl: self.depends_on_ttl }
+        Evaluation { reply, effect, observed_keys, depends_on_ttl: self.depends_on_ttl, has_script_failed: false }
     }
 }
 

@@ -141,7 +141,7 @@ pub(super) fn run(
     let outcome = run_in_keyspace(keyspace, key_indices, invocation, environment.budget)?;
     let mut evaluation = match outcome.result {
         Ok(reply) => outcome.keyspace.finish(reply)?,
-        Err(error) => outcome.keyspace.finish_with_error(error),
+        Err(error) => outcome.keyspace.finish_with_script_failure(error),
     };
     evaluation.renumber_keys(&first_positions);
     Ok(evaluation)

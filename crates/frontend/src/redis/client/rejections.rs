@@ -3,7 +3,8 @@
 //! Reports are logged and shown to other clients, so they never contain a command's arguments.
 
 use bytes::Bytes;
-use leasehold_redis::{OWN_CONNECTION_HINT, ProtocolError, Reply, RequestError, is_data_command};
+use leasehold_consensus::SubmitError;
+use leasehold_redis::{OWN_CONNECTION_HINT, ProtocolError, RequestError, is_data_command};
 use leasehold_state_machine::Rejection;
 
 use super::super::errors::{CommandError, Result, without_code};
@@ -23,8 +24,7 @@ const COMMAND_BYTES_MAX: usize = 20;
 impl RedisClient {
     /// Reports the result of a command, if it is a rejection that needs the operator's attention.
     pub(super) fn report_rejection(&self, server: &RedisServer, command: &str, result: &Result<CommandResponse>) {
-        if matches!(result, Ok(CommandResponse { reply: Reply::Error(error), .. }) if error.contains(", on @user_script:"))
-        {
+        if result.as_ref().is_ok_and(|response| response.has_script_failed) {
             let message = "a script failed, and had no effect: check its arguments, for example for a TTL of 0";
             self.report(server, "script_error", command, message);
         }
@@ -91,23 +91,7 @@ impl RedisClient {
 fn describe_for_operator(error: &CommandError) -> Option<(&'static str, String)> {
     let rejection = match error {
         CommandError::Rejected(rejection) => rejection,
-        CommandError::Call(error) => {
-            let kind = match error {
-                CallError::InvalidField { field, .. } if field == "key" || field.ends_with(".name") => {
-                    // The error may quote the key.
-                    let message = "a key is empty, longer than `leasehold limits get` allows, or not printable UTF-8";
-                    return Some(("invalid_key", message.to_owned()));
-                }
-                CallError::InvalidField { field, .. } if field.ends_with("ttl_ms") => "invalid_ttl",
-                CallError::InvalidField { .. } => "invalid_arguments",
-                CallError::Denied(_) => "denied",
-                CallError::Rejected(Rejection::FormatLevel { .. })
-                | CallError::Submit(leasehold_consensus::SubmitError::LevelTooLow { .. }) => "format_level",
-                // The others report an outage, a race, or a limit that depends on other clients.
-                _ => return None,
-            };
-            return Some((kind, status::message(error)));
-        }
+        CommandError::Call(error) => return describe_call_error(error),
     };
     let message = match rejection.kind {
         "client_gone" | "lock_delay" => return None,
@@ -118,4 +102,59 @@ fn describe_for_operator(error: &CommandError) -> Option<(&'static str, String)>
         kind => return Some((kind, rejection.redacted_message())),
     };
     Some((rejection.kind, message.to_owned()))
+}
+
+/// Has no wildcard, so that the author of a new error must decide whether it is reported.
+fn describe_call_error(error: &CallError) -> Option<(&'static str, String)> {
+    let kind = match error {
+        // `field` is a path in the .proto file, and thus part of the API.
+        CallError::InvalidField { field, .. } => match field.rsplit('.').next() {
+            Some("key" | "name") => {
+                // The error may quote the key.
+                let message = "a key is empty, longer than `leasehold limits get` allows, or not printable UTF-8";
+                return Some(("invalid_key", message.to_owned()));
+            }
+            Some("ttl_ms") => "invalid_ttl",
+            Some(_) | None => "invalid_arguments",
+        },
+        CallError::Denied(_) => "denied",
+        CallError::Rejected(Rejection::FormatLevel { .. }) | CallError::Submit(SubmitError::LevelTooLow { .. }) => {
+            "format_level"
+        }
+        // An outage, a race, or a limit that depends on other clients.
+        CallError::Rejected(_)
+        | CallError::Submit(_)
+        | CallError::Read(_)
+        | CallError::NotReady { .. }
+        | CallError::Stopping
+        | CallError::Superseded { .. }
+        | CallError::LeaderLostStillQueued
+        | CallError::LeaderLostDequeued
+        | CallError::WaitTooLong
+        | CallError::DeadlineDequeued
+        | CallError::DeadlineStillQueued
+        | CallError::WatchLeaderLost
+        | CallError::WatchTooSlow { .. }
+        | CallError::WatchStopped
+        | CallError::LimitReached { .. }
+        | CallError::NodeFull { .. }
+        | CallError::ConnectionFull { .. }
+        | CallError::RateLimited { .. }
+        | CallError::TooManyConflicts { .. }
+        | CallError::UnexpectedOutcome { .. }
+        // Only other APIs return these.
+        | CallError::SessionMismatch { .. }
+        | CallError::RevisionCompacted { .. }
+        | CallError::FutureRevision { .. }
+        | CallError::DuplicateOperation { .. }
+        | CallError::RaiseLevel(_)
+        | CallError::TransferLeader(_)
+        | CallError::RemoveNode(_)
+        | CallError::UnknownPrincipal(_)
+        | CallError::PrincipalConflict(_)
+        | CallError::PlaintextPeers { .. }
+        | CallError::NoClusterSecret
+        | CallError::AdminRequired => return None,
+    };
+    Some((kind, status::message(error)))
 }

@@ -12,7 +12,10 @@ use crate::redis::pipeline::Turn;
 
 pub(super) enum Decision {
     /// The program has no effect.
-    Reply(Reply),
+    Reply {
+        reply: Reply,
+        has_script_failed: bool,
+    },
     Submit(Evaluation),
     Retry(Retry),
 }
@@ -104,7 +107,7 @@ impl<'a> Evaluator<'a> {
             Err(_) => return Ok(Decision::Retry(Retry::MayBeStale)),
         }
         if matches!(self.program, Program::Transaction(prepared) if prepared.has_watch_conflict(&locks.holders)) {
-            return Ok(Decision::Reply(Reply::NilArray));
+            return Ok(Decision::Reply { reply: Reply::NilArray, has_script_failed: false });
         }
         self.environment.budget =
             if self.is_expensive { Budget::default() } else { Budget::small(locks.entries.len()) };
@@ -129,7 +132,7 @@ impl<'a> Evaluator<'a> {
         {
             self.counter.count_failed_try(key)?;
         }
-        Ok(Decision::Reply(evaluation.reply))
+        Ok(Decision::Reply { reply: evaluation.reply, has_script_failed: evaluation.has_script_failed })
     }
 
     /// Chooses the next kind of read.
