@@ -67,7 +67,7 @@ impl CallHandler {
             self.check_health()?;
             self.check_can_require_tokens(&change, time).await?;
             let operation = Operation::ChangeAccess(change.clone());
-            let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await?;
+            let submitted = self.submit_audited(&client, operation, time.deadline()).await?;
             match submitted.into_certain()? {
                 Outcome::AccessChanged => Ok(()),
                 Outcome::Rejected(rejection) => Err(self.classify_rejection(rejection, &change, time).await),

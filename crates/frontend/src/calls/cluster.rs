@@ -143,7 +143,7 @@ impl CallHandler {
             let restored = remaining_ms > 0 || state.cluster().is_some_and(|cluster| cluster.is_restored());
             Ok(v1::ShortenGracePeriodResponse { remaining_ms, restored })
         };
-        audit.finish(shortened.await, |_| "done")
+        audit.finish(shortened.await, |response| if response.restored { "done" } else { "no_effect" })
     }
 
     pub(crate) async fn remove_node(

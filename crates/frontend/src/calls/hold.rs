@@ -153,7 +153,7 @@ impl CallHandler {
         time: CallTiming,
         client: &ClientContext,
     ) -> SubmitReply {
-        let submitted = self.node.submit_as(client.principal, operation, time.deadline()).await;
+        let submitted = self.submit_audited(client, operation, time.deadline()).await;
         if pending.may_be_anonymous(&submitted, client) {
             return Box::pin(self.renew_anonymous_hold(pending, submitted, time, client)).await;
         }
@@ -288,7 +288,7 @@ impl CallHandler {
         // Use a new deadline, because the wait may have used up the call's own.
         let time = CallTiming::start(None, self.options());
         let renewal = Operation::Hold(Hold { token: granted.grants.first().map(|grant| grant.token), ..hold });
-        match self.node.submit_as(client.principal, renewal, time.deadline()).await {
+        match self.submit_audited(client, renewal, time.deadline()).await {
             Ok(SubmitOutcome::Certain(Outcome::Granted(extended))) => Some(extended),
             _ => None,
         }

@@ -39,7 +39,7 @@ impl CallHandler {
             self.renew_with_exact_ttl(&Renew { leases, all_or_nothing }, time, client).await
         } else if all_or_nothing {
             let renew = Operation::Renew(Renew { leases, all_or_nothing });
-            let submitted = self.node.submit_as(client.principal, renew, time.deadline()).await;
+            let submitted = self.submit_audited(&client, renew, time.deadline()).await;
             let outcome = submitted.and_then(SubmitOutcome::into_certain).map_err(CallError::from);
             outcome.and_then(|outcome| renewal_results(outcome, count))
         } else {

@@ -46,7 +46,7 @@ impl CallHandler {
                 self.check_secret_if_set(&client)?;
             }
             let operation = Operation::ChangeLimits(change);
-            match self.node.submit_as(client.principal, operation, time.deadline()).await?.into_certain()? {
+            match self.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
                 Outcome::LimitsChanged(changed) if changed.len() == changes.len() => Ok(changed),
                 other => Err(CallError::from_outcome(other, "ChangeLimits")),
             }

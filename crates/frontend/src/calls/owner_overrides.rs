@@ -1,13 +1,15 @@
 //! Audits calls that act on the locks of another principal, which admins and the cluster secret may do.
 //!
-//! Every command that can end a grant on behalf of a client is submitted through [`CallHandler::submit_audited`], or
-//! checked with [`CallHandler::may_override_owner`] first.
+//! A call submits every command through [`CallHandler::submit_audited`], which finds out by itself whether the command
+//! needs a line, so only this module uses `Node::submit_as` for a call. The streams and the acquire have their own
+//! paths, and check [`CallHandler::may_override_owner`] first.
 
 use std::sync::Arc;
 
+use futures_util::FutureExt as _;
 use leasehold_consensus::{SubmitError, SubmitOutcome, runtime};
 use leasehold_state_machine::{
-    CancelOutcome, FencingToken, ForeignGrant, Operation, Outcome, RenewOutcome, SetValueOutcome,
+    CancelOutcome, ConditionalRenew, FencingToken, ForeignGrant, Operation, Outcome, RenewOutcome, SetValueOutcome,
 };
 use tokio::time::Instant;
 
@@ -23,16 +25,18 @@ impl CallHandler {
         self.node.state().foreign_grants(client.principal.as_ref(), operation).is_none_or(|grants| !grants.is_empty())
     }
 
-    pub(crate) async fn submit_audited(
+    /// This is no `async fn`, so that the future of an ordinary call does not hold the operation.
+    pub(crate) fn submit_audited(
         &self,
         client: &ClientContext,
         operation: Operation,
         deadline: Instant,
-    ) -> SubmitReply {
+    ) -> impl Future<Output = SubmitReply> {
         if self.may_override_owner(client, &operation) {
-            return Box::pin(self.submit_override(client, operation, deadline)).await;
+            Box::pin(self.submit_override(client, operation, deadline)).left_future()
+        } else {
+            self.node.submit_as(client.sender(), operation, deadline).right_future()
         }
-        self.node.submit_as(client.sender(), operation, deadline).await
     }
 
     /// For a release on a stream, which must be submitted even if the client then closes the connection.
@@ -49,10 +53,10 @@ impl CallHandler {
 
     async fn submit_override(&self, client: &ClientContext, operation: Operation, deadline: Instant) -> SubmitReply {
         let audits = self.begin_override_audits(client, &operation, deadline).await?;
-        let released = if let Operation::Release(release) = &operation { release.locks.clone() } else { Vec::new() };
+        let tokens = tokens_by_position(&operation);
         let submitted = self.node.submit_as(client.sender(), operation, deadline).await;
         for (token, audit) in audits {
-            let position = released.iter().position(|lock| lock.token == token);
+            let position = tokens.iter().position(|named| *named == Some(token));
             audit.finish_override(check_effect(&submitted, position));
         }
         submitted
@@ -89,7 +93,18 @@ fn call_name(operation: &Operation) -> &'static str {
     }
 }
 
-/// `position` is that of the lock in a release.
+/// Returns the token that each item of a release or renewal names. The outcome has the same order.
+fn tokens_by_position(operation: &Operation) -> Vec<Option<FencingToken>> {
+    match operation {
+        Operation::Release(release) => release.locks.iter().map(|lock| Some(lock.token)).collect(),
+        Operation::Renew(renew) | Operation::ConditionalRenew(ConditionalRenew { renew, .. }) => {
+            renew.leases.iter().map(|renewal| renewal.exact_for_token).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
+/// `position` is that of the lock in a release or renewal.
 fn check_effect(submitted: &SubmitReply, position: Option<usize>) -> CallResult<bool> {
     Ok(match submitted.clone().and_then(SubmitOutcome::into_certain)? {
         Outcome::Rejected(rejection) => return Err(CallError::from(rejection)),
@@ -97,7 +112,7 @@ fn check_effect(submitted: &SubmitReply, position: Option<usize>) -> CallResult<
         Outcome::LeaseClosed(lease) => lease.closed,
         Outcome::Cancelled(cancelled) => cancelled == CancelOutcome::GrantReleased,
         Outcome::GrantUpdated(update) => matches!(update, SetValueOutcome::Set { .. }),
-        Outcome::Renewed(leases) => leases.iter().any(|lease| matches!(lease, RenewOutcome::Alive { .. })),
+        Outcome::Renewed(leases) => matches!(leases.get(position.unwrap_or(0)), Some(RenewOutcome::Alive { .. })),
         _ => true,
     })
 }

@@ -224,7 +224,7 @@ impl CallHandler {
         let audit = self.begin_audit(client, AuditAction::ForceRelease(force.clone()));
         let ended = async {
             let force = Operation::ForceRelease(force);
-            let submitted = self.node.submit_as(client.principal, force, time.deadline()).await;
+            let submitted = self.submit_audited(&client, force, time.deadline()).await;
             match resolve_ambiguous_release(Box::pin(self.fill_loss_reasons(&targets, submitted, time)).await?)? {
                 Outcome::ForceReleased(released) => Ok(convert::force_release_response(released)),
                 other => Err(CallError::from_outcome(other, "ForceRelease")),

@@ -34,7 +34,7 @@ impl CallHandler {
         let session = open.session;
         self.admit_session(session, time).await?;
         let open = Operation::OpenSession(open);
-        match self.node.submit_as(client.principal, open, time.deadline()).await?.into_certain()? {
+        match self.submit_audited(&client, open, time.deadline()).await?.into_certain()? {
             Outcome::SessionOpened(opened) => Ok(v1::OpenSessionResponse { ttl_ms: opened.left_ms }),
             Outcome::Rejected(Rejection::BodyMismatch) => Err(CallError::SessionMismatch { session }),
             other => Err(CallError::from_outcome(other, "OpenSession")),

@@ -26,7 +26,7 @@ impl CallHandler {
         self.count_call(&self.node.state(), &client, Role::Use, &namespace, [&*message.name]);
         let (name, version, value) = (message.name, message.version, message.value.into());
         let set = SetValue { namespace, name, token, version, value };
-        let submitted = self.node.submit_as(client.principal, Operation::SetValue(set), time.deadline()).await?;
+        let submitted = self.submit_audited(&client, Operation::SetValue(set), time.deadline()).await?;
         let outcome = match submitted {
             // If the version has advanced by at most one, the conflict is certain: had an earlier attempt advanced it,
             // the state machine would have recognized the value. If it has advanced further, another call may have

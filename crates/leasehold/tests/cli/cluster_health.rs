@@ -129,8 +129,11 @@ fn single_node_is_healthy_but_cannot_stop_and_both_checks_need_token() {
 
 #[test]
 fn grace_period_of_a_cluster_that_was_never_restored_is_not_reported_as_over() {
-    let cluster = Cluster::start_with_flags(&[]);
+    let mut cluster = Cluster::start_with_flags(&[]);
     assert_fails(cluster.run(["cluster", "shorten-grace-period", "0s"]), 65, "was not restored");
+    let log = cluster.stop_all_and_read_logs(Signal::TERM).remove(0);
+    let mut audited = log.lines().filter(|line| line.contains("shorten_grace_period"));
+    assert!(audited.any(|line| line.contains(r#""result":"no_effect""#)), "{log}");
 }
 
 #[test]

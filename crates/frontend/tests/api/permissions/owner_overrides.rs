@@ -97,6 +97,26 @@ async fn ending_the_lock_of_another_principal_is_audited_but_ending_ones_own_is_
 }
 
 #[tokio::test]
+async fn renewal_of_several_leases_is_audited_with_the_result_of_each() {
+    let (log, server) = (LogCapture::install(LevelFilter::INFO), Server::start().await);
+    let team = Client::with_new_token(&server, "team", Role::Use, "default").await;
+    let alice = Client::with_new_token(&server, "alice", Role::Admin, "default").await;
+    let cases = [("ttl out of range", 1, r#"result="no_effect""#), ("ttl in range", 600_000, r#"result="done""#)];
+    let mut leases = Vec::new();
+    for (name, ttl_ms, _) in cases {
+        let acquire = v1::AcquireRequest { ttl_ms: 1_200_000, ..acquire_request(name, None) };
+        let granted = expect_granted(team.call_grpc("LockService/Acquire", acquire).await.unwrap());
+        leases.push(v1::RenewLease { lease: granted.lease, ttl_ms, exact_for_token: granted.grants[0].token });
+    }
+    alice.call_stream(OperationKind::Renew(renew_request(leases))).await.unwrap();
+    // Lines about calls without an effect are always written for an admin.
+    for (name, _, result) in cases {
+        let lines = override_lines(&log, name);
+        assert!(!lines.is_empty() && lines.iter().all(|line| line.contains(result)), "{name}: {lines:?}");
+    }
+}
+
+#[tokio::test]
 async fn lagging_node_audits_a_grant_that_it_had_not_applied() {
     let (log, nodes) =
         (LogCapture::install(LevelFilter::INFO), ThreeNodeCluster::start(FrontendOptions::default()).await);
