@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use leasehold_consensus::runtime;
 use leasehold_platform::descriptors::is_near_fd_limit;
-use leasehold_platform::net::Socket;
+use leasehold_platform::net::{Socket, TlsPort};
 use leasehold_platform::tls::Protocol;
 use leasehold_redis::ERROR_CODE;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
+use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
@@ -30,7 +32,7 @@ use super::sentinel::SentinelMonitor;
 use super::stream::ClientStream;
 use super::transport::Transport;
 use crate::accept::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
-use crate::accept::slots::ConnectionSlots;
+use crate::accept::slots::{ConnectionSlot, ConnectionSlots};
 use crate::calls::{CallHandler, CallTiming};
 use crate::error::CallError;
 use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
@@ -43,6 +45,8 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
 /// Sent to new connections while this node has lost contact with its cluster.
 const NO_LEADER_MESSAGE: &str = "this node has no leader: connect to another node";
+/// How long a rejected client has to complete the TLS handshake and read the reply.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Idle time before the kernel sends TCP keepalive probes. The node never closes idle connections, because lock
 /// libraries keep them pooled for hours without pinging.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
@@ -205,7 +209,7 @@ pub(crate) async fn serve(
         let Some(disconnect) = connectivity.disconnect_token() else {
             server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
             debug!(%peer, "rejected a connection: no leader is known");
-            let _sent = stream.try_write(format!("-{ERROR_CODE} {NO_LEADER_MESSAGE}\r\n").as_bytes());
+            reject_without_leader(stream, tls_port.as_ref(), slot);
             continue;
         };
         if let Transport::Tcp(tcp) = &stream {
@@ -244,6 +248,27 @@ pub(crate) async fn serve(
     wait_until_drained(&server).await;
     stop.cancel();
     open_connections.closed().await;
+}
+
+/// Replies with an error and closes the connection. On a port with TLS, the handshake comes first, because the client
+/// would otherwise report a TLS error. The connection keeps its slot meanwhile, which bounds the number of handshakes.
+fn reject_without_leader(stream: Transport, tls_port: Option<&TlsPort>, slot: Arc<ConnectionSlot>) {
+    let reply = format!("-{ERROR_CODE} {NO_LEADER_MESSAGE}\r\n");
+    match (tls_port.cloned(), stream) {
+        (Some(port), Transport::Tcp(tcp)) => {
+            let send = async move {
+                let mut socket = port.handshake(tcp).await?;
+                socket.write_all(reply.as_bytes()).await?;
+                socket.shutdown().await?;
+                // Drain the client's input. Otherwise it would get a TCP reset instead of the reply.
+                tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
+            };
+            runtime::spawn(async move {
+                let _sent = slot.close_token.run_until_cancelled(timeout(REJECTION_TIMEOUT, Box::pin(send))).await;
+            });
+        }
+        (_, stream) => _ = stream.try_write(reply.as_bytes()),
+    }
 }
 
 async fn wait_until_drained(server: &RedisServer) {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_platform::net::{Dialer, PlaintextMode, TlsPolicy};
@@ -70,6 +71,23 @@ async fn key_exchange_uses_p384_only_if_client_has_nothing_else() {
         let stream = connect_tls_with(provider, &secrets, server.http_addr).await;
         assert_eq!(stream.get_ref().1.negotiated_key_exchange_group().unwrap().name(), expected);
     }
+}
+
+#[tokio::test]
+async fn leaderless_node_rejects_redis_clients_over_tls() {
+    let secrets = [ClusterSecret::generate().unwrap()];
+    let security = Some(TlsPolicy::new(NodeTls::from_secrets(&secrets, Vec::new()).unwrap(), PlaintextMode::Rejected));
+    let options = FrontendOptions { security, no_leader_timeout: Duration::from_secs(2), ..FrontendOptions::default() };
+    let server = Server::start_without_quorum(options).await;
+    // The node closes this connection once it has been without a leader for too long.
+    let mut first = connect_tls(&secrets, server.redis_addr).await;
+    let _closed = with_timeout(first.read_to_end(&mut Vec::new())).await;
+
+    let mut redis = connect_tls(&secrets, server.redis_addr).await;
+    redis.write_all(b"PING\r\n").await.unwrap();
+    let mut reply = String::new();
+    with_timeout(redis.read_to_string(&mut reply)).await.unwrap();
+    assert_eq!(reply, "-LEASEHOLD this node has no leader: connect to another node\r\n");
 }
 
 #[tokio::test]
