@@ -164,6 +164,16 @@ fn parse_error_does_not_print_line_with_secret() {
 }
 
 #[test]
+fn top_level_key_in_a_table_gets_a_hint() {
+    for table in ["[tuning]", "[redis]", "[[redis.passwords]]"] {
+        let error = |key| parse_file(&format!("{table}\n{key} = true"), "config file").unwrap_err().to_string();
+        let misplaced = error("bootstrap-require-tokens");
+        assert!(misplaced.ends_with("move it above the first [table] of the file"), "{misplaced}");
+        assert!(!error("no-such-key").contains("top-level"), "{table}");
+    }
+}
+
+#[test]
 fn example_config_file_is_valid() {
     let text = include_str!("../../../deploy/leasehold.toml");
     let settings = Settings::merge(ServeArgs::default(), parse_toml(text).unwrap()).unwrap();

@@ -91,10 +91,15 @@ fn non_toml_hint(line: &str) -> Option<String> {
         .then(|| format!("use {} = \"{value}\", with the quotes", key.trim()))
 }
 
+/// Returns the unknown key and then the known ones, if `message` is serde's error about an unknown key.
+pub(super) fn quoted_keys(message: &str) -> Option<impl Iterator<Item = &str>> {
+    Some(message.strip_prefix("unknown field ")?.split('`').skip(1).step_by(2))
+}
+
 /// Suggests a known key that differs from the unknown one only in case or underscores. `message` is the serde error,
 /// which lists the known keys.
 pub(super) fn key_spelling_hint(message: &str) -> Option<String> {
-    let mut quoted_keys = message.strip_prefix("unknown field ")?.split('`').skip(1).step_by(2);
+    let mut quoted_keys = quoted_keys(message)?;
     let normalized = quoted_keys.next()?.replace('_', "-").to_lowercase();
     let suggestion = quoted_keys.find(|known| *known == normalized)?;
     Some(format!("did you mean {suggestion}?"))
