@@ -19,7 +19,7 @@ use leasehold_client::clock::Clock;
 use leasehold_platform::random;
 use rand::Rng;
 
-use crate::args::MoveArgs;
+use crate::args::{CopyArgs, MoveArgs};
 use crate::copier::{Copier, Procedure, QUIET_MIN, in_use};
 use crate::monitor::Monitor;
 use crate::plan::Plan;
@@ -33,6 +33,14 @@ use crate::{Side, rejected, with_advice};
 
 /// For how long a move watches which clients write locks on Redis.
 const WATCH_TIME: Duration = Duration::from_secs(1);
+
+/// What a command does with the servers and modules that an earlier `prepare` has stored.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StoredSetup {
+    Keep,
+    /// `prepare --force` forgets unreachable servers, and accepts the loaded modules.
+    Replace,
+}
 
 struct Mover<'a> {
     copier: Copier<'a>,
@@ -49,7 +57,8 @@ struct Mover<'a> {
 
 pub(super) async fn prepare(args: &MoveArgs) -> Result<(), Failure> {
     let (to, from) = (args.to, args.to.other());
-    let mut mover = Mover::connect(args, args.copy.force).await?;
+    let mut mover =
+        Mover::connect(args, if args.copy.force { StoredSetup::Replace } else { StoredSetup::Keep }).await?;
     mover.check_can_prepare()?;
     mover.check_not_closed_by_other().await?;
     let Rehearsal { mut plan, target, duration } = mover.rehearse().await?;
@@ -78,7 +87,7 @@ pub(super) async fn prepare(args: &MoveArgs) -> Result<(), Failure> {
 
 pub(super) async fn move_locks(args: &MoveArgs) -> Result<(), Failure> {
     let (to, from) = (args.to, args.to.other());
-    let mut mover = Mover::connect(args, false).await?;
+    let mut mover = Mover::connect(args, StoredSetup::Keep).await?;
     let owner = mover.check_prepared()?;
     mover.check_not_closed_by_other().await?;
     if args.copy.dry_run && owner == to {
@@ -127,60 +136,91 @@ pub(super) fn incomplete(failure: Failure, args: &MoveArgs) -> Failure {
     Failure { outcome_unknown: true, ..with_advice(failure, format!("{advice} --to {}", args.to.other().flag_value())) }
 }
 
+/// Returns the user that a move disables to close Redis, or `None` if the operator closes and opens Redis.
+fn managed_lock_user<'a>(args: &'a CopyArgs, own_user: &str) -> Result<Option<&'a str>, Failure> {
+    match args.lock_user.as_deref() {
+        _ if args.cut_manually => Ok(None),
+        Some(user) if user != own_user => Ok(Some(user)),
+        _ => Err(Failure::usage(
+            "--lock-user must name the Redis user of the lock connections, and differ from the user in --redis: a move \
+             closes Redis by disabling it",
+        )),
+    }
+}
+
+/// Selects the record that this command will write, and returns it as it was found.
+fn select_record(copier: &mut Copier<'_>) -> Result<Record, Failure> {
+    let Some(record) = &mut copier.record else {
+        return Err(rejected(format!(
+            "a move needs format level {LEVEL_NEEDED}, at which the cluster can close a namespace: upgrade all nodes, \
+             and run `leasehold cluster raise-level`"
+        )));
+    };
+    let mut found = record.clone();
+    if copier.args.allow_other_clients {
+        let is_other_user = found.details.redis.as_ref().is_some_and(|it| it.lock_user != copier.args.lock_user);
+        // That record belongs to another application, which has the whole namespace.
+        if is_other_user && found.user.is_empty() && !found.is_closed {
+            *record = Record { version: found.version, ..Record::default() };
+            found = Record::default();
+        }
+        record.narrow_to(&copier.node_user);
+    }
+    Ok(found)
+}
+
 impl<'a> Mover<'a> {
-    /// Only `prepare --force` has a lasting effect: it forgets unreachable servers, and accepts the loaded modules.
-    async fn connect(args: &'a MoveArgs, is_forced_prepare: bool) -> Result<Self, Failure> {
-        let (clock, MoveArgs { to, copy: args }) = (Clock::system(), args);
+    async fn connect(MoveArgs { to, copy: args }: &'a MoveArgs, stored: StoredSetup) -> Result<Self, Failure> {
+        let clock = Clock::system();
         let start = clock.now();
         let server = args.redis_server()?;
         let url = server.url.clone();
-        let lock_user = args.lock_user.as_deref().filter(|_| !args.cut_manually);
-        if !args.cut_manually && lock_user.is_none_or(|user| user == url.user.as_deref().unwrap_or("default")) {
-            return Err(Failure::usage(
-                "--lock-user must name the Redis user of the lock connections, and differ from the user in --redis: \
-                 a move closes Redis by disabling it",
-            ));
-        }
+        let lock_user = managed_lock_user(args, url.user.as_deref().unwrap_or("default"))?;
         let mut copier = Copier::connect(args, server, *to, Procedure::Prepared).await?;
-        let Some(record) = &mut copier.record else {
-            return Err(rejected(format!(
-                "a move needs format level {LEVEL_NEEDED}, at which the cluster can close a namespace: upgrade all \
-                 nodes, and run `leasehold cluster raise-level`"
-            )));
+        let found = select_record(&mut copier)?;
+        let redis = PreparedRedis {
+            id: found.details.redis.as_ref().map_or_else(|| random::rng().random(), |redis| redis.id),
+            servers: BTreeSet::from([url.address]),
+            database: url.database,
+            lock_user: args.lock_user.clone(),
         };
-        let mut found = record.clone();
-        if args.allow_other_clients {
-            let is_other_user = found.details.redis.as_ref().is_some_and(|it| it.lock_user != args.lock_user);
-            // That record belongs to another application, which has the whole namespace.
-            if is_other_user && found.user.is_empty() && !found.is_closed {
-                (*record, found) = (Record { version: found.version, ..Record::default() }, Record::default());
-            }
-            record.narrow_to(&copier.node_user);
-        }
-        let id = found.details.redis.as_ref().map_or_else(|| random::rng().random(), |redis| redis.id);
-        let (servers, database) = (BTreeSet::from([url.address]), url.database);
-        let mut redis = PreparedRedis { id, servers, database, lock_user: args.lock_user.clone() };
-        let mut group = None;
+        let mut mover = Self { copier, group: None, found, redis, setup: Duration::ZERO, quiet_min: Some(WATCH_TIME) };
         if let Some(user) = lock_user {
-            // The primary may have a new address, so that only its replicas identify it.
-            let replicas = list_replicas(&mut copier.redis).await?;
-            redis.servers.extend(replicas.iter().cloned());
-            let known = found.details.redis.iter().filter(|it| it.is_same_as(&redis)).flat_map(|it| it.servers.clone());
-            let known: Vec<_> = known.collect();
-            let others = replicas.into_iter().chain(known.iter().cloned()).collect();
-            // A server that is down does no harm while Redis stays the owner.
-            let stays_on_redis = *to == Side::Redis && found.owner == Some(Side::Redis);
-            let modules = SafeModules { names: found.details.modules.clone(), accepts_more: is_forced_prepare };
-            let mut connected =
-                RedisGroup::connect(&mut copier.redis, user, others, args.force || stays_on_redis, modules).await?;
-            // Closing is right for any server.
-            if (*to, found.owner) != (Side::Cluster, Some(Side::Cluster)) {
-                connected.ensure_one_primary().await?;
-            }
-            redis.servers.extend(connected.replica_addresses().chain(known.into_iter().filter(|_| !is_forced_prepare)));
-            group = Some(connected);
+            mover.connect_group(user, stored).await?;
         }
-        Ok(Self { copier, group, found, redis, setup: clock.now().since(start), quiet_min: Some(WATCH_TIME) })
+        mover.setup = clock.now().since(start);
+        Ok(mover)
+    }
+
+    /// Connects to the primary's replicas and to the stored servers, and adds them to `self.redis`.
+    async fn connect_group(&mut self, lock_user: &str, stored: StoredSetup) -> Result<(), Failure> {
+        // The primary may have a new address, so that only its replicas identify it.
+        let replicas = list_replicas(&mut self.copier.redis).await?;
+        self.redis.servers.extend(replicas.iter().cloned());
+        let prepared = self.found.details.redis.as_ref().filter(|it| it.is_same_as(&self.redis));
+        let stored_servers = prepared.map(|it| it.servers.clone()).unwrap_or_default();
+        let others = replicas.into_iter().chain(stored_servers.iter().cloned()).collect();
+        // A server that is down does no harm while Redis stays the owner.
+        let skips_unreachable = self.copier.args.force || self.stays_on(Side::Redis);
+        let modules =
+            SafeModules { names: self.found.details.modules.clone(), accepts_more: stored == StoredSetup::Replace };
+        let mut group =
+            RedisGroup::connect(&mut self.copier.redis, lock_user, others, skips_unreachable, modules).await?;
+        // While the cluster stays the owner, the command only closes Redis, which is right for any server.
+        if !self.stays_on(Side::Cluster) {
+            group.ensure_one_primary().await?;
+        }
+        self.redis.servers.extend(group.replica_addresses());
+        if stored == StoredSetup::Keep {
+            self.redis.servers.extend(stored_servers);
+        }
+        self.group = Some(group);
+        Ok(())
+    }
+
+    /// Returns whether `side` both owns the locks and is the target.
+    fn stays_on(&self, side: Side) -> bool {
+        self.copier.to == side && self.found.owner == Some(side)
     }
 
     /// Returns whether this command found a side closed.
