@@ -6,6 +6,7 @@ import { isTimeout, onAbort } from "./common/abort.js";
 import { Clock } from "./common/clock.js";
 import { arrayField, stringField } from "./common/fields.js";
 import { MultiMap } from "./common/multi-map.js";
+import { sleep } from "./common/sleep.js";
 import type { Network } from "./connection/network.js";
 import { Reader } from "./connection/reader.js";
 import { Transport } from "./connection/transport.js";
@@ -23,6 +24,9 @@ import { ReentrantLocker } from "./reentrant.js";
 import { type LocksOptions, resolveSettings, type Settings } from "./settings.js";
 import { WaitReporter } from "./wait-reporter.js";
 import { watchEvents, watchLeader } from "./watch.js";
+
+/** How long an aborted acquire waits for its cancellation, in case the process is frozen or exits next. */
+const CANCEL_WAIT_MS = 250;
 
 /** The parts of a client that are created on first use. */
 interface Components extends RenewerContext {
@@ -97,6 +101,7 @@ export class Locks extends BaseLocker implements LockClient {
         const isResult = state.kind === "held" || state.kind === "refused";
         if (signal?.aborted && state.kind !== "failed" && !(isResult && isTimeout(signal))) {
           renewer.cancel();
+          if (!renewer.isFinished) await sleep(CANCEL_WAIT_MS, [], renewer.finished);
           throw signal.reason;
         }
         if (state.kind === "held") {

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from harness.checks import until
-from harness.trial import ALL_APIS, Scenario, Trial
+import time
 
-from .steps import one_node
+from harness.checks import require, until
+from harness.trial import ALL_APIS, HTTP, Scenario, Trial
+
+from .steps import one_node, until_connected
 
 
 async def short_wait(trial: Trial) -> None:
@@ -20,6 +22,21 @@ async def short_wait(trial: Trial) -> None:
             trial.step(step)
             await driver.start(trial.unique("free") if is_free else taken, wait=1).expect("held" if is_free else "busy")
         await cluster.until_queued(taken, 0)
+
+
+async def timeout_awaits_cancellation(trial: Trial) -> None:
+    """A process that is frozen as soon as its wait has timed out must already have left the queue."""
+    cluster, proxy, driver = await one_node(trial)
+    lock = trial.unique("taken")
+    await cluster.hold(lock)
+    await until_connected(trial, driver, proxy)
+    proxy.drops_releases = True
+    start = time.monotonic()
+    await driver.start(lock, wait=100).expect("busy")
+    # Every client waits at least 250 ms for a confirmation. A slow machine only adds to that.
+    require(time.monotonic() - start > 0.3, "the timeout was reported without a wait for its cancellation")
+    proxy.drops_releases = False
+    await cluster.until_queued(lock, 0)
 
 
 async def longest_wait(trial: Trial) -> None:
@@ -48,6 +65,7 @@ async def wait_for_own_lock(trial: Trial) -> None:
 
 SCENARIOS = [
     Scenario("short-wait", short_wait, ALL_APIS),
+    Scenario("timeout-awaits-cancellation", timeout_awaits_cancellation, (*HTTP, "asyncio")),
     Scenario("longest-wait", longest_wait, ALL_APIS),
     Scenario("wait-for-own-lock", wait_for_own_lock, ALL_APIS),
 ]

@@ -9,11 +9,11 @@ from typing import Any, Awaitable, Callable, List, Literal, Optional, Type, Type
 
 from ._actor import RELEASE_WAIT_S, Actor, actor_of
 from ._arguments import Name, Named
-from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
+from ._base import CLOCK_CHECK_S, BaseLock, is_busy, is_timeout, reject_generator
 from ._client import BaseLocks
 from ._common.async_wait import wait_until_set
 from ._current import DecoratedCall
-from ._hold.engine import RELEASE_S_MAX, release_timeouts
+from ._hold.engine import CANCEL_S_MAX, RELEASE_S_MAX, release_timeouts
 from ._hold.hold import Hold
 from ._hold.loss_signal import LossSignal
 from ._hold.state_machine import LOST
@@ -186,7 +186,10 @@ class AsyncLock(BaseLock):
             if hold.notice:
                 self._warn(hold, hold.notice)
                 await wait_until_set(hold.settled)
-            return hold.acquire_error()
+            error = hold.acquire_error()
+            if is_timeout(error):
+                await wait_until_set(hold.done, CANCEL_S_MAX)
+            return error
         except BaseException:  # Includes task cancellation.
             hold.release()
             raise

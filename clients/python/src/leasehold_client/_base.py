@@ -311,6 +311,11 @@ def reject_generator(function: Callable[..., object]) -> None:
         raise TypeError(f"{function.__name__} is a generator, so its body would run without the lock: use `with` inside it")
 
 
+def is_timeout(error: Optional[LeaseholdError]) -> bool:
+    """Returns whether the wait timed out, so that the request still has to leave the queue."""
+    return isinstance(error, NotAcquired) and error.reason == "timeout"
+
+
 def is_busy(error: LeaseholdError) -> bool:
     """Returns whether the acquire failed because of contention, so that a retry may succeed."""
     return isinstance(error, NotAcquired) and error.reason != "deadlock"

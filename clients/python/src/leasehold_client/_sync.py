@@ -11,11 +11,11 @@ from typing import Any, Callable, List, Optional, Type, TypeVar, cast
 from ._actor import RELEASE_WAIT_S, Actor, current_actor
 from ._arguments import Name, Named
 from ._async import AsyncLock
-from ._base import CLOCK_CHECK_S, BaseLock, is_busy, reject_generator
+from ._base import CLOCK_CHECK_S, BaseLock, is_busy, is_timeout, reject_generator
 from ._client import BaseLocks
 from ._common.threads import current_worker
 from ._current import DecoratedCall
-from ._hold.engine import RELEASE_S_MAX, release_timeouts
+from ._hold.engine import CANCEL_S_MAX, RELEASE_S_MAX, release_timeouts
 from ._hold.loss_signal import LossSignal
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
@@ -201,7 +201,10 @@ class Lock(BaseLock):
             if hold.notice:
                 self._warn(hold, hold.notice)
             hold.settled.wait()
-            return hold.acquire_error()
+            error = hold.acquire_error()
+            if is_timeout(error):
+                hold.done.wait(CANCEL_S_MAX)
+            return error
         except BaseException:  # Includes KeyboardInterrupt.
             hold.release()
             raise

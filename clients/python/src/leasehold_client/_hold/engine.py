@@ -1,7 +1,8 @@
 """The engine: one background thread with an event loop that runs all holds of this process, for the blocking and asyncio APIs.
 
-Locks are therefore renewed even while application threads are busy or their event loop is blocked. A forked child creates its own engine,
-because it does not inherit the thread and must not touch the parent's state.
+Locks are therefore renewed while application threads are busy or their event loop is blocked, unless a call keeps the
+GIL. A forked child creates its own engine, because it does not inherit the thread and must not touch the parent's
+state.
 """
 
 from __future__ import annotations
@@ -30,6 +31,8 @@ from .cluster import Cluster
 
 # How long a release, `close` or an exit waits for confirmation from a node.
 RELEASE_S_MAX = RELEASE_WAIT_MS / 1000
+# How long an acquire that has timed out waits for its cancellation, in case the process is frozen or killed next.
+CANCEL_S_MAX = 0.25
 # How long an exit waits for the work under a lock to stop, and how often it checks.
 EXIT_GRACE_S, EXIT_POLL_S = 3.0, 0.02
 ID_BATCH_SIZE = 32
