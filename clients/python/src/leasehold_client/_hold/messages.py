@@ -23,10 +23,7 @@ LOSS_MESSAGES = {
 OWNERS_MAX = 3
 UPGRADE_HINT = "upgrade the nodes and run `leasehold cluster raise-level`"
 REENTRANT_HINT = "to nest the same lock in the same mode, pass reentrant=True to both calls"
-OWN_PROCESS_HINT = (
-    "if its holder is waiting for this call, as a FastAPI `def` dependency does for its endpoint, neither can continue: "
-    "acquire the lock once, and pass it on"
-)
+OWN_PROCESS_HINT = "if its holder waits for this call, neither can continue: acquire the lock once, and pass it on"
 
 
 def format_owners(lock: Mapping[str, object]) -> str:
