@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use crate::actor::Actor;
 use crate::api::guard::{Guard, TryAcquire};
 use crate::api::raw::acquire_raw;
 use crate::api::setters::{common_setters, own_lease_setters, session_setters};

@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::time::Duration;
 
+use crate::actor::Actor;
 use crate::api::guard::TryAcquire;
 use crate::api::multi_guard::MultiGuard;
 use crate::api::raw::acquire_raw;

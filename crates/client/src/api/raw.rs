@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::actor::Actor;
 use crate::api::setters::{common_setters, session_setters};
 use crate::error::Error;
 use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};

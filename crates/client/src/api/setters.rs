@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use crate::connection::call::ceil_millis;
 
-/// The setters for locks that are attached to a session.
+/// The setters for locks that are attached to a session. `Actor` must be in scope.
 macro_rules! session_setters {
     () => {
         /// Identifies the requesting task within the session. The cluster detects deadlocks for named tasks, both among
         /// themselves and with other clients.
-        pub fn actor(mut self, actor: impl Into<$crate::Actor>) -> Self {
+        pub fn actor(mut self, actor: impl Into<Actor>) -> Self {
             self.builder.spec.actor = actor.into().name().to_owned();
             self
         }
