@@ -56,8 +56,10 @@ impl CallHandler {
         let tokens = tokens_by_position(&operation);
         let submitted = self.node.submit_as(client.sender(), operation, deadline).await;
         for (token, audit) in audits {
-            let position = tokens.iter().position(|named| *named == Some(token));
-            audit.finish_override(check_effect(&submitted, position));
+            // A command may name a token more than once, or cover all grants of a lease without naming any.
+            let is_named = tokens.contains(&Some(token));
+            let concerns_token = |position: usize| !is_named || tokens.get(position) == Some(&Some(token));
+            audit.finish_override(check_effect(&submitted, concerns_token));
         }
         submitted
     }
@@ -104,15 +106,17 @@ fn tokens_by_position(operation: &Operation) -> Vec<Option<FencingToken>> {
     }
 }
 
-/// `position` is that of the lock in a release or renewal.
-fn check_effect(submitted: &SubmitReply, position: Option<usize>) -> CallResult<bool> {
+/// `concerns` selects the items of a release or renewal by their position.
+fn check_effect(submitted: &SubmitReply, concerns: impl Fn(usize) -> bool) -> CallResult<bool> {
     Ok(match submitted.clone().and_then(SubmitOutcome::into_certain)? {
         Outcome::Rejected(rejection) => return Err(CallError::from(rejection)),
-        Outcome::Released(locks) => locks.get(position.unwrap_or(0)).is_some_and(|lock| lock.released),
+        Outcome::Released(locks) => locks.iter().enumerate().any(|(at, lock)| concerns(at) && lock.released),
         Outcome::LeaseClosed(lease) => lease.closed,
         Outcome::Cancelled(cancelled) => cancelled == CancelOutcome::GrantReleased,
         Outcome::GrantUpdated(update) => matches!(update, SetValueOutcome::Set { .. }),
-        Outcome::Renewed(leases) => matches!(leases.get(position.unwrap_or(0)), Some(RenewOutcome::Alive { .. })),
+        Outcome::Renewed(leases) => {
+            leases.iter().enumerate().any(|(at, lease)| concerns(at) && matches!(lease, RenewOutcome::Alive { .. }))
+        }
         _ => true,
     })
 }

@@ -89,7 +89,7 @@ impl CallHandler {
     }
 
     async fn submit_for_move(&self, operation: Operation, time: CallTiming, client: &ClientContext) -> CallResult<()> {
-        match self.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
+        match self.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
             Outcome::Done => Ok(()),
             other => Err(CallError::from_outcome(other, "SetRedisMove")),
         }

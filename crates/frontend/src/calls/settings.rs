@@ -79,7 +79,7 @@ impl CallHandler {
         client: &ClientContext,
     ) -> CallResult<()> {
         let operation = Operation::ChangeSetting(change);
-        match self.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
+        match self.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
             Outcome::Done => Ok(()),
             other => Err(CallError::from_outcome(other, "ChangeSetting")),
         }

@@ -106,7 +106,9 @@ async fn renewal_of_several_leases_is_audited_with_the_result_of_each() {
     for (name, ttl_ms, _) in cases {
         let acquire = v1::AcquireRequest { ttl_ms: 1_200_000, ..acquire_request(name, None) };
         let granted = expect_granted(team.call_grpc("LockService/Acquire", acquire).await.unwrap());
-        leases.push(v1::RenewLease { lease: granted.lease, ttl_ms, exact_for_token: granted.grants[0].token });
+        let renewal = v1::RenewLease { lease: granted.lease, ttl_ms, exact_for_token: granted.grants[0].token };
+        // An earlier item without an effect must not hide a later one for the same lock.
+        leases.extend([v1::RenewLease { ttl_ms: 1, ..renewal.clone() }, renewal]);
     }
     alice.call_stream(OperationKind::Renew(renew_request(leases))).await.unwrap();
     // Lines about calls without an effect are always written for an admin.
