@@ -236,7 +236,9 @@ fn format_revision(revision: &Revision) -> String {
 /// The state machine's text for a missing secret also covers a cluster without one, which has its own error here.
 fn describe_denial(denial: &Denial) -> String {
     if denial.reason == DenialReason::SecretRequired {
-        "this operation requires the cluster secret: pass the nodes' secret file with --secret-file".to_owned()
+        "this operation requires the cluster secret: pass the nodes' secret file with --secret-file, or a node's \
+         certificate with --tls-cert and --tls-key"
+            .to_owned()
     } else {
         denial.to_string()
     }
