@@ -31,6 +31,8 @@ pub struct StopCheck {
     /// Since when the node to be stopped has responded without a leader.
     cut_off_since: Option<Moment>,
     endpoints: EndpointCheck,
+    /// Whether no check has used `endpoints` yet.
+    is_probe_fresh: bool,
 }
 
 impl StopCheck {
@@ -45,12 +47,14 @@ impl StopCheck {
             queue_rejection: None,
             cut_off_since: None,
             endpoints: EndpointCheck::default(),
+            is_probe_fresh: false,
         }
     }
 
     /// Tries every address in the options. From then on, the node cannot stop while clients reach no other.
     pub async fn probe_endpoints(&mut self) {
         self.endpoints = EndpointCheck::run(&self.options).await;
+        self.is_probe_fresh = true;
     }
 
     pub fn endpoints(&self) -> &EndpointCheck {
@@ -60,9 +64,10 @@ impl StopCheck {
     /// Checks once, and returns the verdict with its reason.
     pub async fn run(&mut self) -> Result<(Verdict, String), CheckError> {
         // Trying the addresses can take seconds, so it must not follow an approval.
-        if self.only_reachable_node().is_some() {
+        if !self.is_probe_fresh && self.only_reachable_node().is_some() {
             Box::pin(self.probe_endpoints()).await;
         }
+        self.is_probe_fresh = false;
         if let Some(node) = self.only_reachable_node() {
             let problems = self.endpoints.problems.join("; ");
             let reason = format!("node {node} cannot stop, as clients reach no other: {problems}");
