@@ -79,7 +79,7 @@ async fn run_with_signal_handling(subcommand: ClientCommand, read_backup: ReadBa
         // These subcommands handle signals themselves, because they have locks to release or processes to stop.
         ClientCommand::Acquire(args) => Box::pin(acquire::run(args)).await,
         ClientCommand::Convert(args) => Box::pin(convert::run(args)).await,
-        ClientCommand::Lock(args) => lock::run(args).await,
+        ClientCommand::Lock(args) => Box::pin(lock::run(args)).await,
         ClientCommand::Elect(args) => elect::run(args).await,
         subcommand => {
             // These subcommands only print, some indefinitely, so they can exit when stdout is closed. The others have
