@@ -126,7 +126,7 @@ fn unknown_tuning_keys_and_env_vars_are_detected() {
     let known = BTreeSet::from(["tuning.heartbeat".to_owned()]);
     assert_eq!(
         find_unknown_names(&repository, tuning_keys, &known),
-        ["docs/a.md:2: nothing reads tuning.heart: remove it"]
+        ["docs/a.md:2: tuning.heart does not exist in the code: remove it"]
     );
     assert_eq!(find_unknown_names(&repository, env_vars, &known).len(), 1);
 }
