@@ -92,8 +92,11 @@ impl Shell {
                 ensure!(printed.pop().is_some(), "no blank line before the end marker");
                 return Ok(printed);
             }
-            printed.push_str(&line);
-            printed.push('\n');
+            // A command prints this notice once it has waited for a second, which depends on the machine's speed.
+            if !line.starts_with("leasehold: waiting: ") {
+                printed.push_str(&line);
+                printed.push('\n');
+            }
         }
     }
 
