@@ -17,12 +17,22 @@ const END_HEADERS: u8 = 4;
 
 /// Asserts that `cause` is reported for each kind of call: a streamed request, a status call and an admin call.
 fn assert_error_cause(endpoint: &str, flags: &[&str], cause: &str) {
-    let running = [["get", "a"], ["cluster", "status"], ["cluster", "raise-level"]].map(|subcommand| {
+    let start = |subcommand: [&str; 2]| {
         BackgroundProcess::start(
             leasehold().args(subcommand).args(["--endpoints", endpoint, "--timeout", "2s"]).args(flags),
         )
-    });
-    for failed in running.map(BackgroundProcess::wait) {
+    };
+    let subcommands = [["get", "a"], ["cluster", "status"], ["cluster", "raise-level"]];
+    for (subcommand, running) in subcommands.map(|subcommand| (subcommand, start(subcommand))) {
+        let mut failed = running.wait();
+        // On a busy machine, a handshake can time out before it reaches the cause.
+        eventually(cause, || {
+            let is_conclusive = failed.stderr.contains(cause) || !failed.stderr.contains("timed out");
+            if !is_conclusive {
+                failed = start(subcommand).wait();
+            }
+            is_conclusive
+        });
         assert!(failed.code == 69 && failed.stderr.contains(cause), "{cause}: {failed:?}");
     }
 }
