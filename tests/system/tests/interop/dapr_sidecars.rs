@@ -21,7 +21,8 @@ const BALANCER: &str = "locks.internal:7403";
 const WARNING: &str = "fall back to the default app id";
 
 fn page_block(language: &str) -> Result<String> {
-    let mut blocks = code_blocks(include_str!("../../../../docs/dapr.md")).into_iter();
+    let pages = [include_str!("../../../../docs/dapr.md"), include_str!("../../../../docs/reference/http.md")];
+    let mut blocks = pages.into_iter().flat_map(code_blocks);
     Ok(blocks.find(|block| block.language == language).with_context(|| format!("no {language} block"))?.text)
 }
 
