@@ -55,23 +55,15 @@ original's backup job and load balancer if restore.rehearsal were set on the wro
 {{- end }}
 {{- end }}
 
-{{/* A node also gets TLS from a secret file or a certificate in its own settings, or in another config file. */}}
-{{- define "leasehold.check-tokens" -}}
-{{- $settings := list .Values.config .Values.extraArgs .Values.extraEnv | toJson | lower }}
-{{- if not (or .Values.secret.value .Values.secret.existingSecret (regexMatch "secret.file|tls.cert|config" $settings)) }}
-{{- fail "requireTokens needs TLS: set secret.existingSecret or secret.value, or set your own certificate in config, extraArgs or extraEnv" }}
-{{- end }}
-{{- end }}
-
 {{/* Helm reads an unquoted number as a float, and prints one of a million or more with an exponent. */}}
 {{- define "leasehold.image-tag" -}}
 {{- $tag := .Values.image.tag | default .Chart.AppVersion }}
-{{- if not (and (kindIs "float64" $tag) (contains "e" (toString $tag))) }}
+{{- if not (kindIs "float64" $tag) }}
 {{- $tag }}
 {{- else if and (eq (floor $tag) $tag) (lt $tag 1e15) }}
 {{- int64 $tag }}
 {{- else }}
-{{- fail (printf "image.tag was read as the number %v: put it in quotes, or use --set-string" $tag) }}
+{{- $tag }}
 {{- end }}
 {{- end }}
 

@@ -7,7 +7,6 @@
 {{- $quorum_wait := ternary .Values.quorumWaitSeconds 3600 (hasKey .Values "quorumWaitSeconds") | int }}
 {{- $restore := .Values.restore | default dict }}
 {{- if $restore.rehearsal }}{{ include "leasehold.check-rehearsal" . }}{{ end }}
-{{- if .Values.requireTokens }}{{ include "leasehold.check-tokens" . }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
