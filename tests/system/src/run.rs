@@ -8,6 +8,7 @@ use anyhow::{Result, ensure};
 use leasehold_testkit::checker::{CheckerInput, Invariant, Recovery, Report, check, check_progress};
 use leasehold_testkit::clock::{Moment, random_seed};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions};
+use leasehold_testkit::dump::NodeLog;
 use leasehold_testkit::history::Recorder;
 use leasehold_testkit::workload::{Workload, WorkloadOptions};
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -128,14 +129,20 @@ impl TestRun {
     /// Ends the run and checks it. All faults must have ended.
     ///
     /// The cluster must make progress, all nodes must converge, and every invariant must hold on the history and the
-    /// logs. Each of `required_invariants` must have been exercised at least once.
+    /// logs. Each of `required_invariants` must have been exercised at least once, C6 only if a log is complete.
     #[expect(clippy::print_stderr, reason = "prints the run's summary")]
     pub async fn finish(mut self, required_invariants: &[Invariant]) -> Result<()> {
         let (checker_input, recovery) = self.collect_checker_input().await?;
         let mut report = check(&checker_input);
         check_progress(&recovery, &mut report);
         eprintln!("{report}");
-        let are_covered = required_invariants.iter().all(|invariant| report.checked_count(*invariant) > 0);
+        // Each start opens a new log segment, so a node purges its log after two restarts. If all nodes have, C6 cannot
+        // fail, and whether it has anything to check depends on when the last snapshot was taken.
+        let has_complete_log = checker_input.node_logs.iter().any(NodeLog::is_complete);
+        let are_covered = required_invariants
+            .iter()
+            .filter(|invariant| has_complete_log || **invariant != Invariant::C6)
+            .all(|invariant| report.checked_count(*invariant) > 0);
         if report.is_clean() && are_covered {
             return Ok(());
         }
