@@ -154,7 +154,7 @@ start_node() {
     local bin
     pid_of "$1" >/dev/null && return
     bin=$(binary)
-    # Another cluster on this port would answer in place of the node.
+    # Another cluster on this port would respond in place of the node.
     if (: <>"/dev/tcp/127.0.0.1/$(client_port "$1")") 2>/dev/null; then
         fail "port $(client_port "$1") is in use: stop \`leasehold dev\` or the other cluster, or set LEASEHOLD_LOCAL_PORT"
     fi

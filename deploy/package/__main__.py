@@ -32,15 +32,15 @@ from pages import pages
 
 def archive(binary: Binary) -> tuple[str, bytes]:
     """The binary, with what one reads and copies. Its name has no version, so that a link to the newest one stays."""
-    folder = f"leasehold-{binary.version}"
+    directory = f"leasehold-{binary.version}"
     files = [
-        File(f"{folder}/leasehold", binary.path.read_bytes(), 0o755),
-        *binary.licenses(folder),
+        File(f"{directory}/leasehold", binary.path.read_bytes(), 0o755),
+        *binary.licenses(directory),
         *(
-            File(f"{folder}/{Path(name).name}", (ROOT / name).read_bytes())
+            File(f"{directory}/{Path(name).name}", (ROOT / name).read_bytes())
             for name in ("deploy/leasehold.toml", "deploy/systemd/leasehold.service", "deploy/kubernetes/leasehold.yaml")
         ),
-        *pages(folder),
+        *pages(directory),
     ]
     return f"leasehold-linux-{binary.machine}.tar.gz", gzipped(tar(files))
 

@@ -33,10 +33,10 @@ class Binary:
     machine: str
     notices: tuple[File, ...] = ()
 
-    def licenses(self, folder: str) -> list[File]:
-        """Leasehold's license and the third-party notices, in `folder`."""
+    def licenses(self, directory: str) -> list[File]:
+        """Leasehold's license and the third-party notices, in `directory`."""
         files = (File("LICENSE", (ROOT / "LICENSE").read_bytes()), *self.notices)
-        return [File(f"{folder}/{file.path}", file.content) for file in files]
+        return [File(f"{directory}/{file.path}", file.content) for file in files]
 
     def says(self, *words: str) -> bytes:
         """What it prints when it is called so."""
@@ -45,9 +45,9 @@ class Binary:
     def pages(self) -> list[File]:
         """Manual pages and completions, where distributions look for them."""
         files = [File(path, self.says("completions", shell)) for shell, path in SHELLS.items()]
-        with tempfile.TemporaryDirectory() as folder:
-            self.says("man", "--dir", folder)
-            for page in sorted(Path(folder).iterdir()):
+        with tempfile.TemporaryDirectory() as directory:
+            self.says("man", "--dir", directory)
+            for page in sorted(Path(directory).iterdir()):
                 files.append(File(f"usr/share/man/man1/{page.name}.gz", gzipped(page.read_bytes())))
         return files
 

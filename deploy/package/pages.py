@@ -36,8 +36,8 @@ def content_of(path: Path) -> bytes:
     return LINK.sub(unlinked, path.read_text(encoding="utf-8")).encode()
 
 
-def collect(start: list[Path], folder: str) -> list[File]:
-    """The files in `start` and all that they link to, at the same paths below `folder`."""
+def collect(start: list[Path], directory: str) -> list[File]:
+    """The files in `start` and all that they link to, at the same paths below `directory`."""
     found: set[Path] = set()
     left = list(start)
     while left:
@@ -51,14 +51,14 @@ def collect(start: list[Path], folder: str) -> list[File]:
         if path.suffix == ".md":
             left += (target_of(path, link) for link in LINK.finditer(path.read_text(encoding="utf-8")))
     modes = {path: 0o755 if os.access(path, os.X_OK) else 0o644 for path in sorted(found)}
-    return [File(f"{folder}/{path.relative_to(ROOT)}", content_of(path), mode) for path, mode in modes.items()]
+    return [File(f"{directory}/{path.relative_to(ROOT)}", content_of(path), mode) for path, mode in modes.items()]
 
 
-def operator_files(folder: str) -> list[File]:
+def operator_files(directory: str) -> list[File]:
     """The fence, the local scripts, and the files for monitoring and Kubernetes."""
-    return collect(FOR_OPERATORS, folder)
+    return collect(FOR_OPERATORS, directory)
 
 
-def pages(folder: str) -> list[File]:
+def pages(directory: str) -> list[File]:
     """README.md, all that it links to, and the files for operators."""
-    return collect([ROOT / "README.md", *FOR_OPERATORS], folder)
+    return collect([ROOT / "README.md", *FOR_OPERATORS], directory)

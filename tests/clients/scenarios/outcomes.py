@@ -68,7 +68,7 @@ async def plain_release(trial: Trial) -> None:
 
 
 async def stopped_by_close(trial: Trial, how: str, status: int) -> None:
-    """Work that is asked to stop succeeds by returning. An error of its own is still a failure."""
+    """Work that is signaled to stop succeeds by returning. An error of its own is still a failure."""
     cluster, _, driver, lock = await tracked_lock(trial)
     work = await driver.run(lock)
     driver.send("close")

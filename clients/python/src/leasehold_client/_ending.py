@@ -10,7 +10,7 @@ from .errors import LockLost
 
 
 def is_failure(error: Optional[BaseException], is_exiting: bool) -> bool:
-    """`error` has ended the block. `is_exiting` means that the program's exit has asked the block to stop."""
+    """`error` has ended the block. `is_exiting` means that the program's exit has signaled the block to stop."""
     if error is None or isinstance(error, GeneratorExit):  # A generator is closed by a caller that needs no more items.
         return False
     if isinstance(error, SystemExit):

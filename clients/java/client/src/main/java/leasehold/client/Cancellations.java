@@ -4,7 +4,7 @@ import java.nio.channels.ClosedByInterruptException;
 import java.util.concurrent.CancellationException;
 import java.util.stream.Stream;
 
-/** Distinguishes a task that was told to stop from one that has failed. */
+/** Distinguishes a canceled task from one that has failed. */
 final class Cancellations {
     /** A chain of causes can be circular. */
     private static final int CAUSES_MAX = 32;
@@ -12,7 +12,7 @@ final class Cancellations {
     private Cancellations() {}
 
     /**
-     * Returns whether an exception or one of its causes only reports that the task was told to stop.
+     * Returns whether an exception or one of its causes only reports that the task was canceled.
      *
      * <p>An interrupt is itself such a request. The other signals may also come from a future or a lock that the task
      * uses, so they count only if {@code isStopRequested}.

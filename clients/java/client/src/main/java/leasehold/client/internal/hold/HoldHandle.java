@@ -228,7 +228,7 @@ public final class HoldHandle {
         exitStatus = ExitStatus.FAILED;
     }
 
-    /** Returns whether closing the client, or the JVM's shutdown, has asked the work to stop. */
+    /** Returns whether closing the client, or the JVM's shutdown, has signaled the work to stop. */
     public boolean isStopRequested() {
         return isAbandoned;
     }
