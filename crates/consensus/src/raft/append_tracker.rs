@@ -11,11 +11,12 @@ use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt, stream};
 use leasehold_failpoints::failpoint;
 use leasehold_proto::peer as pb;
-use openraft::raft::AppendEntriesRequest;
+use openraft::raft::{AppendEntriesRequest, AppendError};
 use parking_lot::Mutex;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Status, Streaming};
 
+use crate::raft::compat::lost_vote::disown_lost_vote;
 use crate::raft::network::{APPEND_TIMEOUT, AppendRpcResult, Network, network_error, unreachable_error};
 use crate::raft::peer_stats::PeerStats;
 use crate::transport::convert;
@@ -119,7 +120,13 @@ impl AppendTracker {
                 self.peer_stats.set_out_of_memory(response.without_memory);
                 self.peer_stats.set_without_subscribers(response.without_subscribers);
                 failpoint!("peer_append::answer::after", pass);
-                Some(convert::append_result_from_pb(response).map_err(network_error))
+                let mut result = convert::append_result_from_pb(response).map_err(network_error);
+                if let Ok(Err(AppendError::HigherVote(vote))) = &mut result
+                    && let Some(leader) = self.leader()
+                {
+                    *vote = disown_lost_vote(*vote, leader);
+                }
+                Some(result)
             }
             Ok(None) if self.is_complete() => None,
             Ok(None) => Some(Err(unreachable_error(&Status::unavailable("the peer closed an append stream")))),

@@ -35,6 +35,7 @@ use crate::apply::commit_notices::CommitNotices;
 use crate::apply::snapshots::SnapshotStore;
 use crate::raft::acknowledgements::{PeerAck, PeerAcks};
 use crate::raft::append_tracker::{AppendTracker, PERSIST_TIMEOUT};
+use crate::raft::compat::lost_vote::disown_lost_vote;
 use crate::raft::heartbeats::HeartbeatStream;
 use crate::raft::memory::MemoryStatus;
 use crate::raft::peer_stats::{PeerStats, PeerStatsMap};
@@ -247,7 +248,9 @@ impl PeerLink {
                     let ack = PeerAck { leader_id: request.vote.leader_id, last_log_id: None };
                     self.network.acks.record(self.target, ack);
                 }
-                convert::vote_response_from_pb(response).map_err(network_error)
+                let mut response = convert::vote_response_from_pb(response).map_err(network_error)?;
+                response.vote = disown_lost_vote(response.vote, request.vote.leader_id);
+                Ok(response)
             }
             Ok(Err(status)) => Err(self.handle_rpc_error(&status)),
             Err(_) => {
@@ -376,8 +379,8 @@ impl NetSnapshot<TypeConfig> for PeerLink {
             let response = rpc_result.map_err(|status| self.handle_rpc_error(&status))?.into_inner();
             sent?;
             failpoint!("peer_snapshot::answer::after", pass);
-            let vote = convert::vote_from_pb(response.vote).map_err(network_error)?;
-            Ok(SnapshotResponse::new(vote))
+            let peer_vote = convert::vote_from_pb(response.vote).map_err(network_error)?;
+            Ok(SnapshotResponse::new(disown_lost_vote(peer_vote, vote.leader_id)))
         };
         let transfer = self.network.snapshots.transfers.begin();
         let cancel = pin!(cancel);

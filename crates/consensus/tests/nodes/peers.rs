@@ -236,3 +236,40 @@ async fn follower_rejects_pre_votes_again_once_its_leader_has_stayed() {
     };
     tokio::time::timeout(TIMEOUT, rejected).await.expect("the lease should be revoked, and then renewed");
 }
+
+/// The test gives a follower the vote that it would have if the leader had been rolled back from a later term.
+#[tokio::test]
+async fn leader_is_elected_anew_if_peer_has_its_lost_vote() {
+    for committed in [false, true] {
+        let mut cluster = Cluster::start(3, Tuning::default()).await;
+        cluster.acquire(1, "before").await;
+        cluster.wait_for_catch_up().await;
+        let leader = cluster.wait_for_leader().await;
+        let sender = FakePeer::dial(&cluster, leader).await.target_identity;
+        let lost = LeaderId { term: sender.last.unwrap().leader.unwrap().term + 5, node: leader };
+        let vote = Some(Vote { leader: Some(lost), committed });
+        let mut follower = FakePeer::dial(&cluster, leader % 3 + 1).await;
+        if committed {
+            let heartbeat = stream::iter([AppendRequest { vote, ..Default::default() }]);
+            follower.append(&sender, heartbeat).await.unwrap().message().await.unwrap().unwrap();
+        } else {
+            let last = Some(LogId { leader: Some(lost), index: u64::MAX });
+            let request = VoteRequest { vote, last, leadership_transfer: true, pre_vote: false };
+            let request = follower.request_from(&sender, request);
+            assert!(follower.client.vote(request).await.unwrap().into_inner().granted);
+        }
+        let term_of_next_entry = async {
+            loop {
+                let last = FakePeer::dial(&cluster, leader).await.target_identity.last;
+                match last.unwrap().leader.unwrap().term {
+                    term if term >= lost.term => break term,
+                    _ => tokio::time::sleep(Duration::from_millis(20)).await,
+                }
+            }
+        };
+        let term = tokio::time::timeout(TIMEOUT, term_of_next_entry).await.expect("no leader was elected");
+        assert!(term > lost.term, "the lost term was led again");
+        cluster.acquire(leader, "after").await;
+        cluster.wait_for_catch_up().await;
+    }
+}

@@ -3,3 +3,4 @@
 pub(crate) mod commit_bound;
 pub(crate) mod heartbeat_sync;
 pub(crate) mod lease_renewal;
+pub(crate) mod lost_vote;
