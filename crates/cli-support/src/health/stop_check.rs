@@ -31,30 +31,19 @@ pub struct StopCheck {
     /// Since when the node to be stopped has responded without a leader.
     cut_off_since: Option<Moment>,
     endpoints: EndpointCheck,
-    /// Whether no check has used `endpoints` yet.
-    is_probe_fresh: bool,
 }
 
 impl StopCheck {
     /// `node` defaults to the node that responds. With `reserves`, later checks count an approval by this one.
     pub fn new(options: ClientOptions, node: Option<u64>, reserves: bool) -> Self {
         let queue = StopQueue::new(&options);
-        Self {
-            options,
-            node,
-            reserves,
-            queue,
-            queue_rejection: None,
-            cut_off_since: None,
-            endpoints: EndpointCheck::default(),
-            is_probe_fresh: false,
-        }
+        let endpoints = EndpointCheck::default();
+        Self { options, node, reserves, queue, queue_rejection: None, cut_off_since: None, endpoints }
     }
 
     /// Tries every address in the options. From then on, the node cannot stop while clients reach no other.
     pub async fn probe_endpoints(&mut self) {
         self.endpoints = EndpointCheck::run(&self.options).await;
-        self.is_probe_fresh = true;
     }
 
     pub fn endpoints(&self) -> &EndpointCheck {
@@ -63,11 +52,6 @@ impl StopCheck {
 
     /// Checks once, and returns the verdict with its reason.
     pub async fn run(&mut self) -> Result<(Verdict, String), CheckError> {
-        // Trying the addresses can take seconds, so it must not follow an approval.
-        if !self.is_probe_fresh && self.only_reachable_node().is_some() {
-            Box::pin(self.probe_endpoints()).await;
-        }
-        self.is_probe_fresh = false;
         if let Some(node) = self.only_reachable_node() {
             let problems = self.endpoints.problems.join("; ");
             let reason = format!("node {node} cannot stop, as clients reach no other: {problems}");
@@ -127,7 +111,8 @@ impl StopCheck {
     }
 
     /// Returns the node to be stopped, if the last probe reached no other although others are up.
-    fn only_reachable_node(&self) -> Option<u64> {
+    /// Returns the node to be stopped if the last probe reached no other.
+    pub fn only_reachable_node(&self) -> Option<u64> {
         self.node.filter(|node| self.endpoints.depends_on(*node))
     }
 

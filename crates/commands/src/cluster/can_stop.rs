@@ -81,6 +81,10 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
         }
         is_first_check = false;
         tokio::time::sleep(POLL_INTERVAL).await;
+        // Trying the addresses can take seconds, so it comes before a check, and never after an approval.
+        if check.only_reachable_node().is_some() {
+            Box::pin(check.probe_endpoints()).await;
+        }
     };
     let endpoints = check.endpoints();
     endpoints.print_unknown_addresses();
