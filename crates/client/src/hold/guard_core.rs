@@ -206,8 +206,8 @@ impl GuardCore {
 
     /// Returns how the scope of the guard has ended. A loss takes precedence over a panic, which it may have caused.
     ///
-    /// `Loss::Closed` only asks the work to stop, and is no failure. It is recorded for the grants, and hides any later
-    /// loss of their lease, such as a maximum hold that passes during a shutdown. The lease is therefore read, too.
+    /// `Loss::Closed` only requests a stop, and is no failure. It is recorded for the grants, and hides any later loss
+    /// of their lease, such as a maximum hold that passes during a shutdown. The lease is therefore read, too.
     fn exit_status_on_drop(&self) -> i32 {
         let (clock, lease) = (&self.inner.clock, &self.grants.lease);
         let is_real = |loss: Option<Loss>| loss.is_some_and(|loss| loss != Loss::Closed);

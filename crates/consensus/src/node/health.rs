@@ -26,7 +26,7 @@ impl Node {
         self.instance().stalls.progress().is_backing_off
     }
 
-    /// Returns whether this node's own leader lease has expired, if it is the leader, so that a simulation can tell
+    /// Returns whether this node's own leader lease has expired, if it is the leader, so that a simulation can detect
     /// which elections Raft itself has caused.
     #[doc(hidden)]
     #[must_use]

@@ -322,15 +322,16 @@ impl Node {
             status::operator_advice(&members, access_required, foreign_nodes).filter(|_| restriction.is_none());
         let advice = status::with_waiting_nodes(&members, advice);
         let rehearsal = instance.identity.is_rehearsal().then(|| REHEARSAL_NOTICE.to_owned());
+        let can_commit = health.can_commit();
         // A node without a leader reports that as its problem. The other nodes may be serving, so `cluster health`
         // disregards it, and relies on the tolerance. If they cannot commit, that must therefore be absent.
-        let failures_tolerated = health.failures_tolerated().filter(|_| leader.is_some() || health.can_commit());
+        let failures_tolerated = health.failures_tolerated().filter(|_| leader.is_some() || can_commit);
         ClusterStatus {
             advice: rehearsal.into_iter().chain(advice).reduce(|all, item| format!("{all}; {item}")),
             problem: status::describe_problem(leader, &membership_state, &members)
                 .or(restriction)
                 .or_else(|| instance.commit_stall_reason())
-                .or_else(|| (!health.can_commit()).then(|| "no majority of the nodes can commit entries".to_owned())),
+                .or_else(|| (!can_commit).then(|| "no majority of the nodes can commit entries".to_owned())),
             failures_tolerated,
             cluster,
             node_id: self.id(),

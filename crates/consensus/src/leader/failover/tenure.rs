@@ -10,7 +10,7 @@ use crate::raft::stance::StuckReason;
 
 /// Returns what this node reports in its appends, if it is a leader that commits nothing.
 ///
-/// A leader that can send but not receive has no quorum, yet its followers hear it. They do not count its appends as
+/// A leader that can send but not receive has no quorum, yet its appends arrive. The followers do not count them as
 /// contact, so log time stands still and their clients move. openraft also makes such a leader fall silent for 0.8 s at
 /// a time, from 0.4 s after the last acknowledgement of a quorum, so plain Raft may replace it first.
 pub(super) fn stuck_reason(view: &View<'_>) -> Option<StuckReason> {
