@@ -56,6 +56,15 @@ async fn retried_unlock_counts_once_even_after_its_latch_is_deleted() {
     assert_eq!(client.call("HGET k me").await, bulk("1"), "the retry spared the new grant");
 }
 
+#[tokio::test]
+async fn reentry_renews_the_lease_to_its_ttl() {
+    let (_server, mut client) = start_and_connect().await;
+    assert_eq!(lock(&mut client, "k", "me").await, 1);
+    assert_eq!(client.eval(&LOCK.replace("60000", "3600000"), &["k"], &["me"]).await, Value::Integer(2));
+    let ttl_ms = client.call("PTTL k").await.expect_integer();
+    assert!(ttl_ms > 60_000, "{ttl_ms} ms left");
+}
+
 /// Redisson's owners differ only in the thread id at their end.
 #[tokio::test]
 async fn only_the_exact_owner_reenters_or_unlocks() {
