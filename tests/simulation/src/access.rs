@@ -13,10 +13,11 @@ use leasehold_client::{
 };
 use leasehold_platform::token::AccessToken;
 use leasehold_testkit::access_changes::{change_access_with_retry, grant_access_change};
+use leasehold_testkit::clock::Moment;
 use rand::Rng;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use turmoil::Sim;
 
 use super::clock::HostClock;
@@ -192,7 +193,7 @@ impl AccessAdmin {
     /// Returns false if the change is rejected.
     async fn apply_change(&mut self, change: AccessChange, kind: AccessChangeKind) -> bool {
         self.monitor.log(format_args!("callers: {kind:?} begins"));
-        let started = Instant::now();
+        let started = Moment::now();
         let result = change_access_with_retry(&self.client_options, change.clone()).await;
         self.monitor.log(format_args!("callers: {kind:?}: {result:?}"));
         match &result {
