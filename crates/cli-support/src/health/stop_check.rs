@@ -111,7 +111,6 @@ impl StopCheck {
     }
 
     /// Returns the node to be stopped, if the last probe reached no other although others are up.
-    /// Returns the node to be stopped if the last probe reached no other.
     pub fn only_reachable_node(&self) -> Option<u64> {
         self.node.filter(|node| self.endpoints.depends_on(*node))
     }
