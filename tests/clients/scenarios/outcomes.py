@@ -12,7 +12,7 @@ from harness.trial import ALL_APIS, HTTP, Scenario, Trial
 
 from . import differences
 from .differences import without
-from .exits import WITH_EXIT_HOOK, leave
+from .exits import leave
 from .steps import one_node, until_connected, until_free
 
 SUCCESS, FAILED, LOST = 0, 1, 76
@@ -79,10 +79,11 @@ async def stopped_by_close(trial: Trial, how: str, status: int) -> None:
 
 
 async def stopped_by_exit(trial: Trial) -> None:
-    """The exit interrupts or cancels a leader, or sets its loss signal."""
+    """The exit signals a leader to stop, and the leader returns."""
     cluster, _, driver, lock = await tracked_lock(trial)
-    work = await driver.start(lock, verb="run" if trial.language == "asyncio" else "lead").held()
-    await leave(driver, "call")
+    driver.send("orderly")
+    work = await driver.command("lead", lock).held()
+    await leave(trial, driver, "call")
     await require_status(cluster, work, SUCCESS)
 
 
@@ -134,7 +135,7 @@ SCENARIOS = [
     Scenario("outcome-of-plain-release", plain_release, ALL_APIS),
     Scenario("outcome-stopped-by-close", partial(stopped_by_close, how="return", status=SUCCESS), ALL_APIS),
     Scenario("outcome-fails-during-close", partial(stopped_by_close, how="throw", status=FAILED), ALL_APIS),
-    Scenario("outcome-stopped-by-exit", stopped_by_exit, [*WITH_EXIT_HOOK, "asyncio"]),
+    Scenario("outcome-stopped-by-exit", stopped_by_exit, ALL_APIS),
     Scenario("outcome-after-at-least", delayed_release, without(differences.NO_AT_LEAST)),
     Scenario("outcome-retried", retried_release, HTTP_APIS),
     # gRPC ignores an unknown field.
