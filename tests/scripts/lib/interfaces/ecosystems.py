@@ -2,30 +2,50 @@
 
 from __future__ import annotations
 
+import json
 import re
 import sys
 import tempfile
+from collections.abc import Iterator
 from pathlib import Path
+from xml.etree import ElementTree
 
-from .tools import PINS, ROOT, TOOLS, Skipped, install, pinned, run, without_canary
+from .change import Change, without_canary
+from .tools import PINS, ROOT, TOOLS, Skipped, install, pinned, run
 
 BUF = pinned("conda-interfaces")
 APIDIFF = pinned("go-interfaces")
 JAPICMP = pinned("maven-interfaces")
 GRIFFE = pinned("python-interfaces")
+PEER = "leasehold/peer/"
 
 
-def compare_proto(released: Path) -> list[str]:
+def proto_item(message: str, sources: str) -> str:
+    """buf quotes the item first. It identifies a field or an enum value by its number, whose name is in the released `sources`."""
+    subject = re.search(r'"(.*?)"', message)
+    name = subject[1] if subject else message
+    parent = re.search(r'on (message|enum|service) "(?:[\w.]*\.)?(\w+)"', message)
+    if not parent:
+        return name
+    if name.isdigit() and (declaration := re.search(rf"\b{parent[1]} {parent[2]} \{{.*?(\w+) = {name}\b", sources, re.DOTALL)):
+        name = declaration[1]
+    return f"{parent[2]}.{name}"
+
+
+def compare_proto(released: Path) -> list[Change]:
     prefix = TOOLS / f"buf-{BUF}"
     channel = ["--override-channels", "--channel", "conda-forge"]
     buf = install(prefix / "bin/buf", ["micromamba", "create", "--yes", "--quiet", "--prefix", prefix, *channel, f"buf={BUF}"])
     (released / "proto/canary.proto").write_text('syntax = "proto3";\nmessage Canary {}\n')
-    changes = run(buf, "breaking", "--against", released / "proto", cwd=ROOT / "proto", break_code=100).splitlines()
+    report = run(buf, "breaking", "--error-format=json", "--against", released / "proto", cwd=ROOT / "proto", break_code=100)
     # The nodes' own protocol only has to survive a rolling upgrade, which has its own tests.
-    return [change for change in without_canary(changes) if not change.startswith("leasehold/peer/")]
+    messages = [entry["message"] for entry in map(json.loads, report.splitlines()) if not entry.get("path", "").startswith(PEER)]
+    files = (file for file in sorted(released.glob("proto/**/*.proto")) if not file.is_relative_to(released / "proto" / PEER))
+    sources = re.sub(r"//.*", "", "".join(file.read_text() for file in files))
+    return without_canary([Change(proto_item(message, sources), message) for message in messages])
 
 
-def compare_go(released: Path) -> list[str]:
+def compare_go(released: Path) -> list[Change]:
     prefix = TOOLS / f"apidiff-{APIDIFF}"
     package = f"golang.org/x/exp/cmd/apidiff@{APIDIFF}"
     apidiff = install(prefix / "apidiff", ["env", f"GOBIN={prefix}", "GOTOOLCHAIN=local", "go", "install", package])
@@ -33,10 +53,28 @@ def compare_go(released: Path) -> list[str]:
     with tempfile.TemporaryDirectory() as directory:
         listing = Path(directory, "released")
         run(apidiff, "-m", "-w", listing, "leasehold", cwd=released / "clients/go")
-        return without_canary(run(apidiff, "-m", "-incompatible", listing, "leasehold", cwd=ROOT / "clients/go").splitlines())
+        report = run(apidiff, "-m", "-incompatible", listing, "leasehold", cwd=ROOT / "clients/go")
+    # A line is like "- (*Lock).Release: removed", or "- Lock.Release, method set of *Session: removed".
+    lines = [line.removeprefix("- ") for line in report.splitlines()]
+    return without_canary([Change(re.sub(r"^package |^\./|[(*)]|[:,].*", "", line), line) for line in lines])
 
 
-def compare_java(released: Path) -> list[str]:
+def java_changes(report: ElementTree.Element) -> Iterator[Change]:
+    """Reads japicmp's report. A constructor and a supertype count as their class."""
+    for java_class in report.iterfind("classes/class"):
+        name = java_class.attrib["fullyQualifiedName"].rpartition(".")[2].replace("$", ".")
+        parts = [(name, java_class)]
+        if java_class.get("changeStatus") != "REMOVED":
+            parts += [(name, part) for path in ("constructors/*", "interfaces/*", "superclass") for part in java_class.iterfind(path)]
+            parts += [(f"{name}.{part.get('name')}", part) for path in ("methods/*", "fields/*") for part in java_class.iterfind(path)]
+        for item, part in parts:
+            found = part.iterfind("compatibilityChanges/*" if part is java_class else ".//compatibilityChange")
+            kinds = {kind.attrib["type"] for kind in found if "false" in (kind.get("binaryCompatible"), kind.get("sourceCompatible"))}
+            if kinds:
+                yield Change(item, f"{item}: {', '.join(sorted(kinds))}")
+
+
+def compare_java(released: Path) -> list[Change]:
     libraries = TOOLS / "java/libraries"
     if not libraries.exists():
         raise Skipped("the Java libraries are not installed (tests/programs/install java)")
@@ -56,11 +94,11 @@ def compare_java(released: Path) -> list[str]:
             run("javac", "-J-XX:TieredStopAtLevel=1", "-proc:none", "-cp", class_path, "-d", jar.with_suffix(""), *sources)
             run("jar", "--create", "--file", jar, "-C", jar.with_suffix(""), ".")
         versions: list[str | Path] = ["--old", old, "--new", new, "--old-classpath", class_path, "--new-classpath", class_path]
-        selection = ["--only-incompatible", "--ignore-missing-classes", "--exclude", "leasehold.client.internal"]
-        report = run("java", "-XX:TieredStopAtLevel=1", "-cp", prefix / "*", "japicmp.JApiCmp", *versions, *selection)
-    # The first column marks a change that breaks binaries with `!`, and one that breaks only sources with `*`.
-    # The members of a class follow it, indented.
-    return without_canary([entry.strip() for entry in re.split(r"\n(?!\s)", report) if entry[3:4] in ("!", "*")])
+        # --only-incompatible would hide the changes that break only sources, such as a new checked exception.
+        selection = ["--only-modified", "--ignore-missing-classes", "--exclude", "leasehold.client.internal"]
+        report = Path(directory, "report.xml")
+        run("java", "-XX:TieredStopAtLevel=1", "-cp", prefix / "*", "japicmp.JApiCmp", *versions, *selection, "--xml-file", report)
+        return without_canary(list(java_changes(ElementTree.parse(report).getroot())))
 
 
 GRIFFE_PROGRAM = """
@@ -73,10 +111,12 @@ for change in griffe.find_breaking_changes(old, new):
 """
 
 
-def compare_python(released: Path) -> list[str]:
+def compare_python(released: Path) -> list[Change]:
     prefix = TOOLS / f"griffe-{GRIFFE}"
     pip: list[str | Path] = [prefix / "bin/pip", "install", "--quiet", "--disable-pip-version-check", f"griffe=={GRIFFE}"]
     install(prefix / "bin/griffe", [sys.executable, "-m", "venv", prefix], pip)
     sources = [checkout / "clients/python/src" for checkout in (released, ROOT)]
     (sources[0] / "leasehold_client/canary.py").write_text("def canary(): ...\n")
-    return without_canary(run(prefix / "bin/python", "-c", GRIFFE_PROGRAM, *sources).splitlines())
+    lines = run(prefix / "bin/python", "-c", GRIFFE_PROGRAM, *sources).splitlines()
+    # Users write neither private modules nor `__init__`. A parameter counts as its function.
+    return without_canary([Change(re.sub(r"^leasehold_client\.(_\w+\.)*|\.__init__|:.*", "", line), line) for line in lines])

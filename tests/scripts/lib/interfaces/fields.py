@@ -7,12 +7,15 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from .tools import ROOT, missing
+from .change import Change, missing
+from .tools import ROOT
 
 CHART_SCHEMA = "deploy/kubernetes/leasehold/values.schema.json"
 OPENAPI = "crates/frontend/src/http/v1/openapi.json"
-# The crates that define the output of `-o json`. In 0.4.0, `cli-support` was named `cli`.
-OUTPUT_CRATES = ("json", "commands", "cli", "cli-support", "bench", "chaos", "redis-copy")
+# The parts of a path in a schema that users do not write.
+KEYWORDS = re.compile(r"^/components/\w+|/content/.*?/schema|/(?:oneOf|anyOf|allOf|not|items|additionalProperties)(?=/)")
+# The crates that define the output of `-o json`.
+OUTPUT_CRATES = ("json", "commands", "cli-support", "bench", "chaos", "redis-copy")
 # rustfmt indents the closing brace like the attribute.
 SERIALIZED_TYPE = re.compile(r"^( *)#\[derive\([^)]*\bSerialize\b[^{;]*\{\n(.*?)^\1\}", re.MULTILINE | re.DOTALL)
 FIELD = re.compile(r"((?:#\[[^\]]*\]\s*)*)(?:pub\S* )?(?:r#)?(\w+): ")
@@ -29,9 +32,9 @@ def schema_names(value: object, path: str = "") -> Iterator[str]:
             yield from schema_names(element, path if key == "properties" else f"{path}/{key}")
 
 
-def compare_schema(file: str, released: Path) -> list[str]:
+def compare_schema(file: str, released: Path) -> list[Change]:
     old, new = (set(schema_names(json.loads((checkout / file).read_text()))) for checkout in (released, ROOT))
-    return missing(old, new)
+    return missing(old, new, lambda path: KEYWORDS.sub("", path).strip("/").replace("/", "."))
 
 
 def serialized_names(body: str) -> Iterator[str]:
@@ -49,8 +52,14 @@ def output_objects(checkout: Path) -> Iterator[set[str]]:
             yield from (set(re.findall(r'"(\w+)":', body)) for body in re.findall(r"json!\(\{(.*?)\}\)", code, re.DOTALL))
 
 
-def compare_output(released: Path) -> list[str]:
+def compare_output(released: Path) -> list[Change]:
     """The types are private, and may be renamed or moved. An object therefore counts as kept if any has all its fields."""
-    old = {f"the object with {', '.join(sorted(names))}": names for names in output_objects(released)}
-    new = list(output_objects(ROOT))
-    return missing(set(old), {title for title, names in old.items() if any(names <= current for current in new)})
+    old, new = ({frozenset(names) for names in output_objects(checkout)} for checkout in (released, ROOT))
+    if not old:
+        raise RuntimeError("the release has no JSON output, so nothing was compared")
+    changes = []
+    for names in old:
+        # The object that is most like the released one shows which fields were lost.
+        closest = min(new, key=lambda current: (len(names - current), len(current), sorted(current)))
+        changes += [Change(name, f"removed: {name}, from the object with {', '.join(sorted(names))}") for name in names - closest]
+    return sorted(changes)

@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from .tools import ROOT, missing
+from .change import Change, missing
+from .tools import ROOT
 
 GENERATED = re.compile(r"<!-- generated: .*? -->(.*?)<!-- end -->", re.DOTALL)
 
@@ -25,6 +26,11 @@ def names(page: Path) -> Iterator[str]:
                 yield from (f"{scope}: {word}" for word in re.findall(r"(?<![<\[\w-])-*[a-zA-Z][\w.-]*", code))
 
 
-def compare(released: Path) -> list[str]:
+def item_of(line: str) -> str:
+    """A flag follows its command. Any other scope is a page or a heading, which users do not write."""
+    return line.replace(": ", " ") if line.startswith("leasehold ") else line.rpartition(": ")[2]
+
+
+def compare(released: Path) -> list[Change]:
     pages = [f"docs/reference/{name}.md" for name in ("cli", "settings", "metrics", "limits")]
-    return [change for page in pages for change in missing(set(names(released / page)), set(names(ROOT / page)))]
+    return [change for page in pages for change in missing(set(names(released / page)), set(names(ROOT / page)), item_of)]

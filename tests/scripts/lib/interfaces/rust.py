@@ -12,7 +12,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from .tools import ROOT, missing, run
+from .change import Change, missing
+from .tools import ROOT, run
 
 Json = Any
 CRATES = {"leasehold_client": "crates/client", "leasehold_proto": "crates/proto"}
@@ -108,6 +109,10 @@ def listing(crates: Crates) -> set[str]:
     return {line.removeprefix("::") for line in crates.describe(client, client["index"][str(client["root"])], "")}
 
 
-def compare(released: Path) -> list[str]:
+def item_of(line: str) -> str:
+    return line.split()[0].rstrip(":").removeprefix("leasehold_client::")
+
+
+def compare(released: Path) -> list[Change]:
     flags = dependency_flags()
-    return missing(listing(Crates(released, flags)), listing(Crates(ROOT, flags)))
+    return missing(listing(Crates(released, flags)), listing(Crates(ROOT, flags)), item_of)

@@ -40,18 +40,3 @@ def pinned(table: str) -> str:
     """Returns the version of the only entry in that table of versions.toml."""
     _name, version = run(PINS, table).split()
     return version
-
-
-def without_canary(changes: list[str]) -> list[str]:
-    """Each comparison by a tool adds an item named "canary" to the release, so that an empty report proves something."""
-    others = [change for change in changes if "canary" not in change.lower()]
-    if others == changes:
-        raise RuntimeError(f"the tool missed the removal of the canary, so its report is not trusted: {changes}")
-    return others
-
-
-def missing(released: set[str], current: set[str]) -> list[str]:
-    """Compares two listings."""
-    if not released:
-        raise RuntimeError("the listing of the release is empty, so nothing was compared")
-    return [f"removed or changed: {line}" for line in sorted(released - current)]

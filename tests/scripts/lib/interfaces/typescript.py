@@ -6,7 +6,8 @@ import re
 import tempfile
 from pathlib import Path
 
-from .tools import ROOT, Skipped, missing, run
+from .change import Change, missing
+from .tools import ROOT, Skipped, run
 
 MODULES = ROOT / "clients/typescript/node_modules"
 DECLARATION = re.compile(r"^export (?:declare )?(?:abstract )?(?:class|interface|type) (\w+)([^\n]*)\n((?: .*\n)*)", re.MULTILINE)
@@ -32,7 +33,7 @@ def listing(checkout: Path) -> set[str]:
     return exports | {f"{name}.{member}" for name in exports for member in members(name)}
 
 
-def compare(released: Path) -> list[str]:
+def compare(released: Path) -> list[Change]:
     if not (MODULES / ".bin/tsc").exists():
         raise Skipped("the compiler is not installed (tests/programs/install node)")
-    return missing(listing(released), listing(ROOT))
+    return missing(listing(released), listing(ROOT), lambda line: line.rstrip("?"))
