@@ -13,7 +13,7 @@ STOP_THREADS_AT_EXIT = ("python", "asyncio")
 # They cannot detect an exit, and `close` ends their renewals. A lock that the program has not released gets the loss signal, and expires.
 EXPIRE_LOCKS_AFTER_CLOSE = ("go", "rust")
 # Neither the runtime nor the client can end a callback. It runs until it returns or throws.
-INTERRUPT_NO_BLOCK = ("typescript",)
+INTERRUPT_NO_BLOCK = ("go", "typescript")
 # A lock or a wait is pending work for the event loop, so the process keeps running after the end of its main module.
 OUTLIVE_MAIN = ("typescript",)
 # The release returns normally and logs a warning. It is retried in the background, as in the other clients.
