@@ -14,97 +14,92 @@ import (
 
 const stderrTimeout = 200 * time.Millisecond
 
-// Close ends all waits and watchers, cancels the contexts of all locks, releases the locks, and closes the connections. It also waits for
-// releases started by [Lock.ReleaseInBackground]. Waits end with [ErrClosed], and the contexts' cause is [ErrReleased].
+// Close ends all waits and watchers, cancels the contexts of all locks, and closes the connections. It also waits for releases started
+// by [Lock.ReleaseInBackground]. Waits end with [ErrClosed], and the contexts' cause is [ErrReleased].
 //
-// Work gets the same time to stop as after a loss (see [Lock.Context]): Close waits that long for the release of each lock whose context
-// is in use. A callback of [Locks.Do] or [Locks.Elect] that needs longer keeps its lock until it returns. Any other such lock is left
-// to expire, unless [Lock.Release] follows. In both cases, Close returns an error, and prints it to stderr. Inside a callback, Close
-// therefore waits for itself: return first, and close afterward.
+// Close releases no lock itself, because any goroutine may still be working under it. It waits for the program to release each lock,
+// for as long as work has to stop after a loss (see [Lock.Context]). A callback of [Locks.Do] or [Locks.Elect] that needs longer keeps
+// its lock until it returns. Any other lock is left to expire, unless [Lock.Release] follows. In both cases, Close returns an error,
+// and prints it to stderr. For a quick handover, release your locks and return from your callbacks before you call Close.
 //
 // If a release is not confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has
 // released all its locks with [Lock.Release] may exit without calling Close.
-func (l *Locks) Close() error { return l.close(true) }
-
-func (l *Locks) close(waitsForWork bool) (err error) {
+func (l *Locks) Close() error {
 	defer l.reporter.flush()
 	if l.configErr != nil {
 		return nil
 	}
-	l.markClosed()
-	var released, running []*hold.Hold
-	var unused, inUse []*claim
-	var expiring []error
-	// End the waits first, so that they are not granted the locks that this client releases.
-	for _, h := range l.holds.Close() {
-		switch c, _ := h.Stop().(*claim); {
-		case c == nil:
-			h.Cancel()
-			released = append(released, h)
-		case waitsForWork && c.isContextOut.Load():
-			inUse = append(inUse, c)
-		default:
-			unused = append(unused, c)
-		}
-	}
+	held, ending := l.stop()
 	stoppedAt := time.Now()
-	releaseUnlessRunning := func(c *claim) {
-		if c.outlivesClient.Store(true); c.workCount.Load() > 0 {
-			running = append(running, c.hold)
-			err = fmt.Errorf("leasehold: the work under %s has not stopped: the lock stays held until it returns", strings.Join(c.hold.Names, ", "))
-			expiring = append(expiring, err)
-		} else {
-			c.hold.Cancel()
-			released = append(released, c.hold)
-		}
-	}
-	for _, c := range unused {
-		releaseUnlessRunning(c)
-	}
-	for _, c := range inUse {
+	var remaining []*hold.Hold
+	var errs []error
+	for _, c := range held {
 		c.hold.WaitUntilDone(context.Background(), c.hold.StopMargin()-time.Since(stoppedAt))
-		if c.workCount.Load() == 0 && c.isContextOut.Load() && c.hold.LetExpire() {
-			err = fmt.Errorf("leasehold: the work under %s may not have stopped: the lock is left to expire; call Release before Close",
-				strings.Join(c.hold.Names, ", "))
-			running, expiring = append(running, c.hold), append(expiring, err)
+		names := strings.Join(c.hold.Names, ", ")
+		var err error
+		switch {
+		case c.leaveToCallbacks():
+			err = fmt.Errorf("leasehold: the work under %s has not stopped: the lock stays held until it returns", names)
+		case c.hold.LetExpire():
+			err = fmt.Errorf("leasehold: the work under %s may not have stopped: the lock is left to expire; call Release before Close", names)
+		default:
+			ending = append(ending, c.hold)
+			continue
+		}
+		remaining, errs = append(remaining, c.hold), append(errs, err)
+	}
+	err := errors.Join(append(errs, l.disconnect(ending, remaining)...)...)
+	if err != nil {
+		printToStderr(err)
+	}
+	return err
+}
+
+// stop ends all waits, and cancels the contexts of all locks. It returns the locks that the program has not released, and the holds that
+// only await a response to their release.
+func (l *Locks) stop() (held []*claim, ending []*hold.Hold) {
+	l.markClosed()
+	for _, h := range l.holds.Close() {
+		if c, _ := h.Stop().(*claim); c != nil && !c.isReleasePostponed.Load() {
+			held = append(held, c)
 		} else {
-			releaseUnlessRunning(c)
+			h.Cancel()
+			ending = append(ending, h)
 		}
 	}
+	return held, ending
+}
+
+// disconnect waits for the releases of ending, and returns an error for each that is not confirmed. The connections stay open until the
+// remaining locks have been released or have expired.
+func (l *Locks) disconnect(ending, remaining []*hold.Hold) (errs []error) {
 	deadline := time.Now().Add(selection.ReleaseWait)
-	for _, h := range released {
+	for _, h := range ending {
 		if !h.WaitUntilDone(context.Background(), time.Until(deadline)) {
-			err = holdErrors{}.Unconfirmed(h)
-			expiring = append(expiring, err)
+			errs = append(errs, holdErrors{}.Unconfirmed(h))
 			h.Abandon()
 		}
 	}
-	if waitsForWork {
-		printToStderr(expiring)
-	}
-	if running == nil {
+	if remaining == nil {
 		l.transport.Close()
-		return err
+		return errs
 	}
 	go func() {
-		for _, h := range running {
+		for _, h := range remaining {
 			h.WaitUntilDone(context.Background(), never)
 		}
 		l.transport.Close()
 	}()
-	return err
+	return errs
 }
 
 // printToStderr does not use the logger, which is off by default, because a deferred Close hides its error. A blocked stderr delays it
 // only briefly.
-func printToStderr(errs []error) {
-	if len(errs) == 0 {
-		return
-	}
+func printToStderr(err error) {
 	printed := make(chan struct{})
 	go func() {
 		defer close(printed)
-		fmt.Fprintln(os.Stderr, errors.Join(errs...))
+		fmt.Fprintln(os.Stderr, err)
 	}()
 	select {
 	case <-printed:

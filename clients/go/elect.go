@@ -43,19 +43,18 @@ func (l *Lock) runAndRelease(work func(context.Context) error) (err, loss error)
 	return err, loss
 }
 
-// run calls work, unless the lock has ended since it was acquired. Close does not release the lock while work runs.
+// run calls work, unless the lock has ended since it was acquired. The lock is renewed while work runs, even after Close.
 func (l *Lock) run(work func(context.Context) error) (err error) {
 	c, ctx := l.claim, l.Context()
 	c.workCount.Add(1)
 	defer func() {
 		if c.workCount.Add(-1) == 0 && c.outlivesClient.Load() {
-			c.hold.Cancel()
+			c.hold.LetExpire() // the caller releases the lock next, unless an outer acquire of a Reentrant still holds it
 		}
 	}()
 	exitStatus := hold.ExitFailed // in case work panics or calls runtime.Goexit
 	if !l.isReentry {
 		c.hold.BeginWork()
-		// This runs before workCount drops, because Close may release the lock from then on.
 		defer func() { c.hold.EndWork(exitStatus) }()
 	}
 	if err = l.Err(); err == ErrReleased {

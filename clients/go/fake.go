@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"leasehold/internal/fake"
+	"leasehold/internal/hold"
 )
 
 // Fake is an in-memory cluster for unit tests. Its clients are ordinary [*Locks] that open no sockets, so the code under test needs no
@@ -47,10 +48,26 @@ func (f *Fake) Lose(name string) bool {
 	return len(lostIDs) > 0
 }
 
-// Close closes all clients of the fake, without waiting for their work.
+// Close closes all clients of the fake, and discards their locks without waiting for their work.
 func (f *Fake) Close() {
-	for _, l := range f.allClients() {
-		_ = l.close(false) // the in-memory cluster confirms every release
+	// Stop every client before any lock is discarded, so that no waiter is granted a lock whose work is still running.
+	clients := f.allClients()
+	for _, l := range clients {
+		l.stop()
+	}
+	for _, l := range clients {
+		held, ending := l.stop()
+		var remaining []*hold.Hold
+		for _, c := range held {
+			if c.leaveToCallbacks() {
+				remaining = append(remaining, c.hold)
+			} else {
+				c.hold.Cancel() // an expiry would keep a goroutine alive beyond the test
+				ending = append(ending, c.hold)
+			}
+		}
+		l.disconnect(ending, remaining) // the in-memory cluster confirms every release
+		l.reporter.flush()
 	}
 }
 

@@ -43,10 +43,7 @@ const (
 //
 // Some steps must not be interrupted, such as rolling back a partial transfer. Run them with [context.WithoutCancel], and have the
 // storage check [Lock.Token], because the lock may have a new holder by then.
-func (l *Lock) Context() context.Context {
-	l.claim.isContextOut.Store(true)
-	return &l.ctx
-}
+func (l *Lock) Context() context.Context { return &l.ctx }
 
 // Token returns the fencing token, a number that increases with every grant. Send it with each read and write, and have the storage
 // reject any token lower than the highest it has seen. This is the only protection against a process that pauses between a check and a
@@ -144,7 +141,7 @@ func (l *Lock) ReleaseInBackground() {
 		h.ReleaseInBackground()
 		return
 	}
-	l.claim.isContextOut.Store(false) // the work has ended, so Close need not wait for it
+	l.claim.isReleasePostponed.Store(true)
 	h.Stop()
 	go func() {
 		h.WaitUntilDone(l.parent, remaining)

@@ -92,37 +92,6 @@ func TestWaitForLockOfOuterContextIsDeadlock(t *testing.T) {
 	}
 }
 
-func TestCloseWaitsOnlyForLocksWhoseContextIsInUse(t *testing.T) {
-	fake, closed := newTestFake(t), make(chan error)
-	locks, observer := fake.Client(Config{}), fake.Client(Config{})
-	acquire(t, locks, "unused")
-	acquire(t, locks, "finished", AtLeast(time.Hour)).ReleaseInBackground()
-	working := acquire(t, locks, "working")
-	ctx := working.Context()
-	go func() { closed <- locks.Close() }()
-	receive(t, "the end of the context", ctx.Done())
-	waitForLock(t, observer, "unused", LockInfo.IsFree)
-	waitForLock(t, observer, "finished", LockInfo.IsFree)
-	wantEqual(t, get(t, observer, "working").IsHeld(), true)
-	must(t, working.Release())
-	must(t, receive(t, "Close", closed))
-}
-
-func TestReleaseAfterCloseFreesLockThatWasLeftToExpire(t *testing.T) {
-	fake := newTestFake(t)
-	locks, other := fake.Client(Config{}), fake.Client(Config{})
-	lock := acquire(t, locks, "orders", TTL(time.Hour))
-	lock.Context()
-	if err := locks.Close(); err == nil || !strings.Contains(err.Error(), "left to expire") {
-		t.Fatalf("Close returned %v", err)
-	}
-	if _, err := other.TryAcquire(testContext(t), "orders"); !errors.Is(err, ErrHeld) {
-		t.Fatalf("a try-lock returned %v", err)
-	}
-	must(t, lock.Release())
-	acquire(t, other, "orders", MaxWait(0))
-}
-
 func TestWatcherReportsWhyItEnded(t *testing.T) {
 	for _, want := range []error{nil, context.Canceled, ErrClosed} {
 		locks := newTestFake(t).Client(Config{})

@@ -70,7 +70,7 @@ func (r *Reentrant) reenter(ctx context.Context, client *Locks, spec *acquireSpe
 		if err := g.lock.Err(); errors.Is(err, ErrLost) {
 			return nil, err
 		} else if err != nil {
-			return nil, ErrClosed // only Close releases a lock that still has entries
+			return nil, ErrClosed // only Close stops a lock that still has entries
 		}
 		err := ctx.Err()
 		if err == nil && !g.covers(spec) {

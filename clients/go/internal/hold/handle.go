@@ -163,12 +163,11 @@ func (h *Hold) LetExpire() bool {
 	h.mu.Lock()
 	defer h.unlock()
 	now := h.client.now()
-	if h.checkLoss(now) && !h.machine.isLapsing || h.machine.state != Held {
-		return false
+	if !h.checkLoss(now) && h.machine.state == Held { // a loss has already ended the renewals
+		h.machine.isLapsing = true
 	}
-	h.machine.isLapsing = true
 	h.step(now)
-	return true
+	return h.machine.state == Held
 }
 
 // WaitUntilDone blocks until the hold sends no more requests. It returns false if the timeout elapses or ctx is done first.
