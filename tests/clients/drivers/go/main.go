@@ -79,8 +79,10 @@ func main() {
 			current.config.Nodes, current.locks = []string{rest}, nil
 		case "close":
 			go func(name string, locks *leasehold.Locks) { report(name, "closed", locks.Close()) }(current.name, current.get())
+		case "orderly":
+			orderly.enable(current.get())
 		case "exit":
-			os.Exit(0)
+			orderly.exit()
 		default:
 			if handles[words[0]] == nil {
 				ctx, cancel := context.WithCancel(context.Background())
@@ -88,6 +90,9 @@ func main() {
 			}
 			handles[words[0]].execute(current, command, words[1:])
 		}
+	}
+	if orderly.locks != nil {
+		orderly.exit()
 	}
 }
 
@@ -99,6 +104,12 @@ func (h *handle) execute(c *client, command string, words []string) {
 	case "run":
 		name, options := parseRequest(c, words)
 		go h.run(c.get(), name, options)
+	case "lead", "exit-hook":
+		h.lead(c.get(), decode(words[0]), command == "exit-hook")
+	case "spawn":
+		h.spawn(c.get(), decode(words[0]), milliseconds(words[1]), words[2])
+	case "delegate":
+		go h.delegate(c.get(), decode(words[0]), milliseconds(words[1]), words[2])
 	case "finish":
 		h.finish <- words[0]
 	case "cancel":

@@ -1,9 +1,13 @@
 // The TypeScript driver of the client suite. ../../README.md has the protocol.
 
 import assert from "node:assert";
+import { once } from "node:events";
+import { existsSync } from "node:fs";
 import { createInterface } from "node:readline";
+import { setTimeout } from "node:timers/promises";
 import { ClusterError, FakeLocks, Locks } from "leasehold";
 import { Load } from "./load.mjs";
+import { Shutdown } from "./shutdown.mjs";
 
 /** @import { Lock, Locker, LockOptions, LockReport, Wanted, Watch } from "leasehold" */
 
@@ -13,10 +17,13 @@ const LONGEST_MS = 2 ** 31 - 1;
 const ERRORS = { TimeoutError: "busy", AbortError: "cancelled", DeadlockError: "deadlock", LockLostError: "lost" };
 /** @type {Record<string, string>} */
 const DURATIONS = { min_hold: "minHoldMs", max_hold: "maxHoldMs", at_least: "atLeastMs", lock_delay: "lockDelayMs" };
+const LEADER_TTL_MS = 600_000;
+const POLL_INTERVAL_MS = 20;
 const THROWN = new Error("the work failed");
 
 /** @type {(handle: string, event: string, text?: unknown) => void} */
 const report = (handle, event, text = "") => console.log(`${handle} ${event} ${text}`.replaceAll("\n", " "));
+const shutdown = new Shutdown((event) => report("orderly", event));
 
 /** @type {Map<string, Client>} The client that last requested each lock. A `FakeLocks` is one client, so all share its hook. */
 const requesters = new Map();
@@ -128,6 +135,26 @@ class Handle {
     this.report("ended");
   }
 
+  /** @type {(locks: Locks, name: string) => Promise<void>} */
+  lead(locks, name) {
+    const { signal } = shutdown;
+    const leading = locks.request(name, { ttlMs: LEADER_TTL_MS, signal }, async (lock) => {
+      this.reportGrant(lock);
+      if (!signal.aborted) await once(signal, "abort");
+      this.report("stopped", this.lock.token);
+    });
+    return shutdown.waitFor(leading);
+  }
+
+  /** @param {string} file */
+  startWorker(file) {
+    const work = async () => {
+      while (!existsSync(file)) await setTimeout(POLL_INTERVAL_MS);
+      this.report("worked");
+    };
+    return shutdown.waitFor(work());
+  }
+
   /** @type {(client: Client, command: string, words: string[]) => Promise<void>} */
   async execute(client, command, words) {
     const subject = decodeURIComponent(words[0] ?? "");
@@ -143,6 +170,25 @@ class Handle {
           if (lock && (await new Promise((finish) => Object.assign(this, { finish }))) === "throw") throw THROWN;
         });
         return this.granted && this.report("done", "ok");
+      }
+      case "lead":
+        return this.lead(client.locks, subject);
+      case "exit-hook":
+        shutdown.addHook(() => client.locks.acquire(subject, { signal: shutdown.signal }).catch((e) => this.report("hook-ended", e)));
+        return this.lead(client.locks, subject).catch(() => {});
+      case "spawn": {
+        const [, ttlMs, file = "-"] = words;
+        const lock = await client.locks.acquire(subject, { ttlMs: Number(ttlMs) });
+        if (file !== "-") void this.startWorker(file);
+        return this.reportGrant(lock);
+      }
+      case "delegate": {
+        const [, ttlMs, file = ""] = words;
+        return client.locks.request(subject, { ttlMs: Number(ttlMs), signal: shutdown.signal }, (lock) => {
+          const worker = this.startWorker(file);
+          this.reportGrant(lock);
+          return worker;
+        });
       }
       case "finish":
         this.isReleased = true;
@@ -222,8 +268,10 @@ for await (const line of createInterface({ input: process.stdin })) {
   } else if (command === "close") {
     const closing = client;
     void closing.locks.close().then(() => report(closing.name, "closed"));
+  } else if (command === "orderly") {
+    shutdown.enable();
   } else if (command === "exit") {
-    process.exit(0);
+    await shutdown.exit();
   } else {
     const handle = handles.get(name) ?? new Handle(name);
     handles.set(name, handle);
@@ -231,3 +279,4 @@ for await (const line of createInterface({ input: process.stdin })) {
   }
   clients.set(client.name, client);
 }
+if (shutdown.isOrderly) await shutdown.exit();
