@@ -40,7 +40,6 @@
   </modules>
 
   <properties>
-    <!-- The jars run on Java 17. Build those for a release with JDK 21 or later: see the profile in client/pom.xml. -->
     <maven.compiler.release>17</maven.compiler.release>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
@@ -158,7 +157,7 @@
         <configuration>
           <java>
             <includes>
-              <include>src/*/java*/**/*.java</include>
+              <include>src/*/java/**/*.java</include>
             </includes>
             <palantirJavaFormat>
               <version>2.103.0</version>

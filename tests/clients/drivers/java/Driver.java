@@ -80,6 +80,10 @@ final class Driver {
                     closing.report("closed", "");
                 });
             }
+            case "orderly" -> {
+                OrderlyShutdown.enable();
+                report("orderly", "done", "");
+            }
             case "exit" -> System.exit(0);
             case "lose" -> {
                 var name = decode(words[2]);

@@ -1,16 +1,14 @@
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
 
 import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.Arrays;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
 import leasehold.client.ClusterUnavailableException;
 import leasehold.client.HeldLock;
@@ -46,7 +44,8 @@ final class Handle {
             case "acquire", "run" -> start(client, words);
             case "lead" -> lead(client.locks(), Driver.decode(words[2]));
             case "exit-hook" -> addExitHook(client.locks(), Driver.decode(words[2]));
-            case "share" -> share(client.locks(), Driver.decode(words[2]), words[3]);
+            case "spawn" -> acquireForWorker(requestWithTtl(client.locks(), words), words[4]);
+            case "delegate" -> delegate(requestWithTtl(client.locks(), words), words[4]);
             case "finish" -> finish.complete(words[2]);
             case "cancel" -> cancel.run();
             case "check" -> report(lock.isHeld() ? "valid" : "invalid", "");
@@ -91,67 +90,74 @@ final class Handle {
         } else if (wait != null) {
             spawn(() -> onHeld((wait.isZero() ? request.tryAcquire() : request.tryAcquire(wait)).lock()));
         } else {
-            var future = request.acquireAsync();
-            cancel = () -> future.cancel(false);
-            future.whenComplete((held, error) -> reportErrors(() -> onHeld(future.get())));
+            spawn(() -> onHeld(request.acquire()));
         }
     }
 
-    private Thread lead(Locks locks, String lockName) {
-        var worker = newThread(() -> {
+    private void lead(Locks locks, String lockName) {
+        var request = locks.exclusive(lockName).ttl(Duration.ofMinutes(10));
+        OrderlyShutdown.awaitAtExit(runUntilStop(request, this::awaitStop));
+    }
+
+    private Thread runUntilStop(LockRequest request, LockRequest.Work<InterruptedException> work) {
+        return spawn(() -> {
             try {
-                locks.run(lockName, held -> {
-                    report("held", held.token());
-                    try {
-                        Thread.sleep(Long.MAX_VALUE);
-                    } finally {
-                        report("stopped", held.token());
-                    }
-                });
-            } catch (InterruptedException | LockLostException stopped) {
-                // The JVM is exiting.
+                request.run(work);
+            } catch (LockLostException stopped) {
+                // The JVM is exiting, or the client was closed.
             }
-        });
-        worker.start();
-        return worker;
-    }
-
-    private void share(Locks locks, String lockName, String use) {
-        var held = locks.exclusive(lockName).acquireUninterruptibly();
-        long token = held.token();
-        spawn(() -> {
-            var loss = held.loss();
-            switch (use) {
-                case "check" -> held.check();
-                case "token" -> held.token();
-                case "poll" -> loss.isDone();
-                case "timed-wait" -> waitBriefly(loss);
-                default -> {}
-            }
-            report("held", token);
-            report("lost", loss.join());
-            Thread.sleep(Long.MAX_VALUE);
         });
     }
 
-    private static boolean waitBriefly(CompletableFuture<?> loss) throws Exception {
+    private void awaitStop(HeldLock held) {
+        report("held", held.token());
         try {
-            return loss.get(1, TimeUnit.MILLISECONDS) != null;
-        } catch (TimeoutException stillHeld) {
-            return false;
+            Thread.sleep(Long.MAX_VALUE);
+        } catch (InterruptedException stop) {
+            report("stopped", held.token());
         }
     }
 
     private void addExitHook(Locks locks, String lockName) {
-        var worker = lead(locks, lockName);
-        Runtime.getRuntime().addShutdownHook(new Thread(() -> {
+        lead(locks, lockName);
+        OrderlyShutdown.setLastStep(() -> {
             try {
-                worker.join();
                 locks.acquire(lockName);
             } catch (InterruptedException | IllegalStateException error) {
                 report("hook-ended", error);
             }
-        }));
+        });
+    }
+
+    private void acquireForWorker(LockRequest request, String stopFile) {
+        long token = request.acquireUninterruptibly().token();
+        if (!stopFile.equals("-")) {
+            startWorker(stopFile);
+        }
+        report("held", token);
+    }
+
+    private void delegate(LockRequest request, String stopFile) {
+        runUntilStop(request, held -> {
+            var worker = startWorker(stopFile);
+            report("held", held.token());
+            worker.join();
+        });
+    }
+
+    private Thread startWorker(String stopFile) {
+        var worker = spawn(() -> {
+            while (!Files.exists(Path.of(Driver.decode(stopFile)))) {
+                Thread.sleep(20);
+            }
+            report("worked", "");
+        });
+        OrderlyShutdown.awaitAtExit(worker);
+        return worker;
+    }
+
+    private static LockRequest requestWithTtl(Locks locks, String[] words) {
+        return locks.exclusive(Driver.decode(words[2])).ttl(millis(words[3]));
     }
 
     private static LockRequest parseRequest(Locks locks, String[] words) {
@@ -238,10 +244,11 @@ final class Handle {
     }
 
     /** Runs an action on a new thread, which {@code cancel} interrupts. */
-    void spawn(Action action) {
+    Thread spawn(Action action) {
         var thread = newThread(() -> reportErrors(action));
         cancel = thread::interrupt;
         thread.start();
+        return thread;
     }
 
     /** Reports how an action that releases the lock has ended. */
@@ -264,8 +271,7 @@ final class Handle {
         try {
             action.run();
         } catch (Exception error) {
-            var cause = error instanceof ExecutionException ? error.getCause() : error;
-            report(kindOf(cause), cause);
+            report(kindOf(error), error);
         }
     }
 
@@ -274,7 +280,7 @@ final class Handle {
             return error.getMessage().contains("would deadlock") ? "deadlock" : "busy";
         } else if (error instanceof LockLostException lost) {
             return lost.loss().reason() == Loss.Reason.RELEASED ? "closed" : "lost";
-        } else if (error instanceof CancellationException || error instanceof InterruptedException) {
+        } else if (error instanceof InterruptedException) {
             return "cancelled";
         } else if (error instanceof IllegalStateException && error.getMessage().contains("is closed")) {
             return "closed";

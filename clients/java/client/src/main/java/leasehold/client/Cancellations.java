@@ -1,5 +1,7 @@
 package leasehold.client;
 
+import java.io.InterruptedIOException;
+import java.net.SocketTimeoutException;
 import java.nio.channels.ClosedByInterruptException;
 import java.util.concurrent.CancellationException;
 import java.util.stream.Stream;
@@ -29,6 +31,7 @@ final class Cancellations {
 
     private static boolean isStopSignal(Throwable error) {
         return error instanceof CancellationException
+                || error instanceof InterruptedIOException && !(error instanceof SocketTimeoutException)
                 || error instanceof LockLostException lost && lost.loss().reason() == Loss.Reason.RELEASED;
     }
 }

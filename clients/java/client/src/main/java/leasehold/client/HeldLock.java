@@ -38,6 +38,10 @@ public final class HeldLock implements AutoCloseable {
     private final AtomicBoolean isClosed;
     /** Whether an exception has already been thrown, so that {@link #close} need not report the loss. */
     private volatile boolean isLossReported;
+    /** The thread on which a shutdown has made the task throw, until the {@link #close} that follows. Otherwise null. */
+    private volatile Thread interruptedTaskThread;
+    /** If false, {@link #close} cannot distinguish a block that has returned from one that has thrown. */
+    private volatile boolean isTaskOutcomeKnown;
 
     HeldLock(Engine engine, HoldHandle handle) {
         this.engine = engine;
@@ -67,13 +71,11 @@ public final class HeldLock implements AutoCloseable {
      * lower than the highest it has seen.
      */
     public long token() {
-        handle.recordUse();
         return tokens.values().iterator().next();
     }
 
     /** Returns the fencing tokens, keyed by lock name. */
     public Map<String, Long> tokens() {
-        handle.recordUse();
         return Collections.unmodifiableMap(tokens);
     }
 
@@ -91,12 +93,12 @@ public final class HeldLock implements AutoCloseable {
         if (index < 0) {
             throw new IllegalArgumentException("\"" + name + "\" is not one of the acquired locks: " + this);
         }
-        return handle.recordUse().status().grant().objects("locks").get(index).slot();
+        return handle.status().grant().objects("locks").get(index).slot();
     }
 
     /** Returns whether the lock is currently held. This only reads the clock, so it is cheap to call. */
     public boolean isHeld() {
-        return handle.recordUse().isHeld();
+        return handle.isHeld();
     }
 
     /** Throws a {@link LockLostException} unless the lock is currently held. Call this method before each write. */
@@ -108,7 +110,7 @@ public final class HeldLock implements AutoCloseable {
 
     /** Returns the time until the lock expires if it is not renewed again, or its maximum hold has passed. */
     public Duration remaining() {
-        return Duration.ofNanos(handle.recordUse().remaining());
+        return Duration.ofNanos(handle.remaining());
     }
 
     /**
@@ -116,7 +118,7 @@ public final class HeldLock implements AutoCloseable {
      * Dependent actions run on one of the client's threads, and may block.
      */
     public CompletableFuture<Loss> loss() {
-        var loss = new LossFuture<Loss>(handle);
+        var loss = new CompletableFuture<Loss>();
         handle.loss()
                 .thenAcceptAsync(status -> loss.complete(Outcomes.toLoss(handle.names(), status)), engine.callbacks);
         return loss;
@@ -134,9 +136,13 @@ public final class HeldLock implements AutoCloseable {
     /**
      * Arranges for the calling thread to be interrupted if the lock is lost before it is closed. A blocking call in
      * that thread then throws an {@link InterruptedException}.
+     *
+     * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. Its next {@link #close} then counts as the end
+     * of an interrupted block, because a try-with-resources statement does not pass on its exception. While other
+     * threads run, that call leaves the lock to expire. To release it, close it again once the work has stopped.
      */
     public HeldLock interruptOnLoss() {
-        handle.recordUse().interrupter.arm(Thread.currentThread());
+        handle.interrupter.arm(Thread.currentThread());
         return this;
     }
 
@@ -161,7 +167,7 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
-     * Releases the lock.
+     * Releases the lock, unless a shutdown has {@linkplain #interruptOnLoss interrupted} the calling thread.
      *
      * <p>Waits up to 3 s for a node to confirm the release, and then logs a warning and keeps retrying in the
      * background.
@@ -205,15 +211,14 @@ public final class HeldLock implements AutoCloseable {
         close(delay);
     }
 
-    /** Keeps the lock through {@link Locks#close} until its task ends. Throws if it has already been lost. */
-    HeldLock beginAsyncTask() {
-        handle.markScoped();
-        check();
-        return this;
+    /** Prepares for a task of the current thread, whose exception {@link #closeAfterFailure} will receive. */
+    HeldLock beginTask() {
+        isTaskOutcomeKnown = true;
+        return interruptOnLoss();
     }
 
     /**
-     * Releases the lock after the task holding it has thrown. If the lock was lost, throws a {@link LockLostException}
+     * Closes the lock after the task holding it has thrown. If the lock was lost, throws a {@link LockLostException}
      * with the task's exception as its cause. {@code isCancelled} means that the caller has cancelled the task.
      */
     void closeAfterFailure(Throwable error, boolean isCancelled) {
@@ -230,16 +235,41 @@ public final class HeldLock implements AutoCloseable {
     }
 
     private void recordFailure(Throwable error, boolean isCancelled) {
-        if (!Cancellations.isCancellation(error, isCancelled || handle.isStopRequested())) {
+        boolean isStopRequested = handle.isStopRequested();
+        if (!Cancellations.isCancellation(error, isCancelled || isStopRequested)) {
             handle.markFailed();
+        }
+        // Code may translate the interrupt into an exception without a cause. The cleared flag shows that it arrived.
+        boolean isInterrupted = Cancellations.isCancellation(error, isStopRequested)
+                || handle.interrupter.hasInterruptedCurrentThread()
+                        && !Thread.currentThread().isInterrupted();
+        // Another shutdown hook, such as Spring's, may interrupt the task before this client signals the stop.
+        if (isInterrupted && (isStopRequested || HoldHandle.isJvmExiting())) {
+            interruptedTaskThread = Thread.currentThread();
         }
     }
 
+    /** Returns, only once, whether the current thread is leaving a block that a shutdown has interrupted. */
+    private boolean takeShutdownInterrupt() {
+        if (interruptedTaskThread == Thread.currentThread()) {
+            interruptedTaskThread = null;
+            return true;
+        }
+        return !isTaskOutcomeKnown && handle.interrupter.hasInterruptedCurrentThread() && handle.isStopRequested();
+    }
+
     private void close(Duration delay) {
+        boolean isInterrupted = takeShutdownInterrupt() && delay.compareTo(Duration.ZERO) <= 0;
+        handle.interrupter.disarm();
+        if (isInterrupted && handle.keepForOtherThreads()) {
+            if (!isLossReported) {
+                throw lossException();
+            }
+            return;
+        }
         if (!isClosed.compareAndSet(false, true)) {
             return;
         }
-        handle.interrupter.disarm();
         handle.release(Math.min(Clock.clampedNanos(delay), CLOSE_DELAY_MAX));
         if (handle.status().state() != Hold.State.LOST && !handle.awaitFinished(Constants.RELEASE_WAIT)) {
             LOGGER.log(

@@ -11,6 +11,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
 import java.util.stream.IntStream;
 import leasehold.client.internal.common.Clock;
@@ -163,6 +164,10 @@ public final class LockRequest {
      * <p>The lock's history shows a failure if the work throws or the lock is lost. Work that is interrupted, or that
      * stops because the client is closing, has not failed.
      *
+     * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. Work that then returns releases the lock at
+     * once. Work that the interrupt or {@link HeldLock#check} ends with an exception leaves the lock to expire, unless
+     * no other thread is running.
+     *
      * @throws LockLostException if the lock was lost before the work finished; any exception from the work is the cause
      * @throws InterruptedException if the thread is interrupted for another reason
      */
@@ -175,7 +180,7 @@ public final class LockRequest {
 
     /** Like {@link #run}, but returns the task's result. */
     public <T, E extends Exception> T call(Task<T, E> task) throws E, InterruptedException {
-        var lock = acquire().interruptOnLoss();
+        var lock = acquire().beginTask();
         T result;
         try {
             result = task.call(lock);
@@ -210,45 +215,33 @@ public final class LockRequest {
     }
 
     /**
-     * Acquires the lock asynchronously. The caller must close it; {@link #callAsync} does that itself.
-     *
-     * <p>The request leaves the queue if this future is cancelled or times out. If only a {@code get}, an
-     * {@code anyOf} or a dependent stage times out, the lock is still acquired. Unless the future is then read, the
-     * lock is released with a warning after the future has been garbage-collected, which can take long: prefer
-     * {@code orTimeout}. Keep a reference to it while you wait for an {@code allOf} or {@code anyOf}, which hold none.
-     */
-    public CompletableFuture<HeldLock> acquireAsync() {
-        return AcquireFutures.create().start(this, startHold(Clock.NEVER, null), engine);
-    }
-
-    /**
      * Acquires the lock asynchronously, starts the task on one of the client's threads, and releases the lock when the
      * task's stage completes. The returned future then completes like that stage, or with a {@link LockLostException}.
      *
      * <p>If the returned future is cancelled or times out, the request leaves the queue. A task that has already
      * started keeps the lock until it ends, even after {@link Locks#close}, and should stop on {@link HeldLock#loss}.
      * Put a timeout on the returned future itself: on a later stage, it neither ends the wait nor prevents the task.
+     *
+     * <p>After {@link Locks#close} or JVM shutdown has signaled the loss, a stage that is cancelled, or fails with that
+     * loss, leaves the lock to expire, unless no other thread is running.
      */
     public <T> CompletableFuture<T> callAsync(Function<HeldLock, ? extends CompletionStage<T>> task) {
         Objects.requireNonNull(task, "task");
         var result = new CompletableFuture<T>();
-        var acquire = acquireAsync();
-        result.whenComplete((value, error) -> acquire.cancel(false));
-        acquire.whenCompleteAsync(
-                (lock, error) -> {
-                    if (error != null) {
-                        result.completeExceptionally(error);
-                    } else if (result.isDone()) {
-                        lock.releaseInBackground();
-                    } else {
-                        CompletableFuture.completedFuture(lock)
-                                .thenApply(HeldLock::beginAsyncTask)
-                                .thenCompose(task)
-                                .whenCompleteAsync(
-                                        (value, failure) -> finishTask(lock, value, failure, result), engine.callbacks);
-                    }
-                },
-                engine.callbacks);
+        var handle = startHold(Clock.NEVER, null);
+        // Whichever comes first owns the hold: the task, or a caller that completes the result.
+        var isClaimed = new AtomicBoolean();
+        result.whenComplete((value, error) -> {
+            if (isClaimed.compareAndSet(false, true)) {
+                handle.release(0);
+            }
+        });
+        Runnable start = () -> {
+            if (!result.isDone() && isClaimed.compareAndSet(false, true)) {
+                startTask(handle, task, result);
+            }
+        };
+        handle.settled().thenRunAsync(start, engine.callbacks);
         return result;
     }
 
@@ -306,6 +299,22 @@ public final class LockRequest {
 
     long maxHoldNanos() {
         return maxHold;
+    }
+
+    private <T> void startTask(
+            HoldHandle handle, Function<HeldLock, ? extends CompletionStage<T>> task, CompletableFuture<T> result) {
+        HeldLock lock;
+        try {
+            lock = toHeldLock(handle);
+            lock.check();
+        } catch (LeaseholdException error) {
+            handle.release(0); // No work has begun, so even a shutdown need not keep the lock.
+            result.completeExceptionally(error);
+            return;
+        }
+        CompletableFuture.completedFuture(lock)
+                .thenCompose(task)
+                .whenCompleteAsync((value, failure) -> finishTask(lock, value, failure, result), engine.callbacks);
     }
 
     private static <T> void finishTask(HeldLock lock, T value, Throwable failure, CompletableFuture<T> result) {
@@ -376,7 +385,7 @@ public final class LockRequest {
         });
     }
 
-    HeldLock toHeldLock(HoldHandle handle) {
+    private HeldLock toHeldLock(HoldHandle handle) {
         var status = handle.status();
         if (status.tokens().isEmpty()) {
             throw Outcomes.toException(names, status, minHoldMs() > 0);

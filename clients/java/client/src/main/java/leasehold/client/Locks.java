@@ -28,7 +28,8 @@ import leasehold.client.internal.hold.Settings;
  * }
  * }</pre>
  *
- * <p>Locks that are still held when the JVM shuts down are released.
+ * <p>When the JVM shuts down, the client signals the work to stop, and renews its locks until the process ends. It
+ * releases a lock that the application has not released only if no other thread can still run.
  *
  * <p>All locks share one WebSocket, preferably to the leader. If a proxy rejects it, only 100 waiters get their lock
  * without a polling delay.
@@ -165,11 +166,12 @@ public final class Locks implements AutoCloseable {
     }
 
     /**
-     * Ends this client's waits and watches, releases its locks, and waits for background releases.
+     * Ends this client's waits and watches, signals its work to stop, and waits for background releases.
      *
-     * <p>Locks that are still in use are reported as lost, and other threads get the {@link Builder#shutdownGrace} to
-     * close theirs. Work under {@link #run} is interrupted, and keeps its lock until it ends, however long that takes.
-     * Other threads' reentrant locks, and those marked with {@link HeldLock#outliveClient}, are not affected.
+     * <p>Held locks are reported as lost, and the application gets the {@link Builder#shutdownGrace} to close them. The
+     * rest are left to expire, or released if no other thread is running. Work under {@link #run} is interrupted, and
+     * its lock is renewed until it ends, however long that takes. Other threads' reentrant locks, and those marked with
+     * {@link HeldLock#outliveClient}, are not affected.
      */
     @Override
     public void close() {
@@ -260,8 +262,8 @@ public final class Locks implements AutoCloseable {
 
         /**
          * Sets how long JVM shutdown and {@link Locks#close} wait for holders to finish. Default: 3 s. At JVM
-         * shutdown, the period starts once Spring's own shutdown has finished, and a lock that is still in use
-         * afterward is left to expire.
+         * shutdown, the period starts once Spring's own shutdown has finished, and a lock that is still held
+         * afterward is renewed until the process ends, and then expires.
          */
         public Builder shutdownGrace(Duration value) {
             shutdownGrace = value;

@@ -57,11 +57,17 @@ class ExitStatusTest {
 
     @Test
     void checkThatThrowsAfterCloseIsNoFailure() throws Exception {
-        assertEquals(0, statusOfThrowing(lock -> {
-            new Thread(locks::close).start();
-            lock.loss().join();
-            lock.check();
-        }));
+        var held = new CompletableFuture<HeldLock>();
+        assertThrows(
+                LockLostException.class,
+                () -> locks.run(name, lock -> {
+                    held.complete(lock);
+                    new Thread(locks::close).start();
+                    lock.loss().join();
+                    lock.check();
+                }));
+        held.get().close();
+        assertEquals(0, NODE.awaitExitStatus(name));
     }
 
     @Test

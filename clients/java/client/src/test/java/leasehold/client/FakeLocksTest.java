@@ -3,8 +3,10 @@ package leasehold.client;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
@@ -17,14 +19,14 @@ class FakeLocksTest {
     @Test
     void busyLockIsGrantedOnceFreed() throws Exception {
         fake.makeBusy("a");
-        var waiter = locks.exclusive("a").acquireAsync();
+        var waiter = locks.exclusive("a").callAsync(lock -> CompletableFuture.completedFuture(lock.isHeld()));
         assertEquals(
                 "a is held by another-client, 1 waiting", locks.tryAcquire("a").toString());
         assertEquals(
                 "a is held by another-client, 1 waiting",
                 locks.tryAcquire("a", Duration.ofNanos(1)).toString());
         fake.makeFree("a");
-        waiter.get().close();
+        assertTrue(waiter.get());
     }
 
     @Test

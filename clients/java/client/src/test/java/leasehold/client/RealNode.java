@@ -97,7 +97,7 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         return status.find() ? Integer.parseInt(status.group(1)) : 0;
     }
 
-    private String history(String name) {
+    String history(String name) {
         try {
             var connection =
                     URI.create("http://" + http + "/v1/history").toURL().openConnection(Proxy.NO_PROXY);

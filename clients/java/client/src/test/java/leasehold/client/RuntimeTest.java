@@ -60,6 +60,10 @@ class RuntimeTest {
         return thread;
     }
 
+    private CompletableFuture<Long> callForToken() {
+        return locks.exclusive("a").callAsync(lock -> CompletableFuture.completedFuture(lock.token()));
+    }
+
     @AfterEach
     void tearDown() {
         locks.close();
@@ -86,16 +90,14 @@ class RuntimeTest {
     @Test
     void pauseBeforeFirstStepDoesNotEndWaitForBackgroundRelease() throws Exception {
         var previous = locks.acquire("a");
-        var next = new CompletableFuture<CompletableFuture<HeldLock>>();
+        var next = new CompletableFuture<CompletableFuture<Long>>();
         // The loop is busy with this task, so it runs the first step of the acquire only after the pause.
         loop.run(() -> {
             previous.releaseInBackground();
-            next.complete(locks.exclusive("a").acquireAsync());
+            next.complete(callForToken());
             suspendedNanos.addAndGet(SECONDS.toNanos(20));
         });
-        try (var lock = next.get().get()) {
-            assertTrue(lock.token() > previous.token());
-        }
+        assertTrue(next.get().get() > previous.token());
     }
 
     @Test
@@ -112,15 +114,15 @@ class RuntimeTest {
     @ValueSource(ints = {1, 2, 3})
     void acquireRecoversFromThreadExhaustion(int available) throws Exception {
         threadsLeft.set(available);
-        var lock = locks.exclusive("a").acquireAsync();
-        waitUntil(() -> threadsLeft.get() < 0 || lock.isDone());
+        var token = callForToken();
+        waitUntil(() -> threadsLeft.get() < 0 || token.isDone());
         threadsLeft.set(Integer.MAX_VALUE);
-        lock.get().close();
+        assertTrue(token.get() > 0);
     }
 
     @Test
     void closeEndsAllThreads() throws Exception {
-        locks.exclusive("a").acquireAsync().get();
+        callForToken().get();
         locks.watch("a").poll(Duration.ZERO);
         locks.close();
         waitUntil(() -> threads.stream().noneMatch(Thread::isAlive));

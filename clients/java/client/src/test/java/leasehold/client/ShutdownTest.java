@@ -6,25 +6,21 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import application.Work;
 import java.io.BufferedReader;
 import java.io.InputStreamReader;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
-import java.time.Duration;
-import java.util.Scanner;
 import java.util.UUID;
-import java.util.concurrent.CountDownLatch;
-import java.util.concurrent.Executors;
-import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.condition.EnabledForJreRange;
+import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** Tests that JVM shutdown releases locks, but not while they are still in use. */
+/** Tests that JVM shutdown releases locks only when no other thread can run. */
 @Timeout(60)
 class ShutdownTest {
     @RegisterExtension
@@ -34,122 +30,12 @@ class ShutdownTest {
     private final Locks observer = NODE.builder().namespace(namespace).build();
     private Process program;
 
-    /** The child process. Its grace period exceeds the test timeout, so a test fails if shutdown waits it out. */
-    static final class Program {
-        public static void main(String[] arguments) throws Exception {
-            var grace = arguments[0].startsWith("endless") ? Duration.ofMillis(100) : Duration.ofMinutes(10);
-            var locks = Locks.builder().shutdownGrace(grace).build();
-            var lock = locks.acquire("orders");
-            System.out.println("held");
-            switch (arguments[0]) {
-                case "return" -> {}
-                case "idle-threads" -> {
-                    lock.loss()
-                            .completeOnTimeout(null, 1, TimeUnit.MILLISECONDS)
-                            .join();
-                }
-                case "ended-callback" -> {
-                    var async = locks.exclusive("stock").acquireAsync();
-                    async.thenAccept(HeldLock::token).join();
-                }
-                case "exit" -> System.exit(3);
-                case "run" -> {
-                    lock.close();
-                    try {
-                        locks.run("orders", leadership -> {
-                            System.out.println("leads");
-                            Thread.sleep(Duration.ofMinutes(10).toMillis());
-                        });
-                    } catch (LockLostException lost) {
-                        System.out.println(lost.getMessage());
-                        locks.acquire("orders");
-                    }
-                }
-                case "wait" -> {
-                    lock.close();
-                    System.out.println("acquired " + locks.acquire("stock"));
-                }
-                case "spring" -> {
-                    lock.close();
-                    var hook = new Thread(
-                            () -> System.out.println(locks.tryAcquire("orders")), "SpringContextShutdownHook");
-                    Runtime.getRuntime().addShutdownHook(hook);
-                    locks.acquire("invoices");
-                }
-                case "interruptible" -> {
-                    try (var held = lock.interruptOnLoss()) {
-                        held.check();
-                        System.out.println("works");
-                        Thread.sleep(Duration.ofMinutes(10).toMillis());
-                    }
-                }
-                case "endless-callback" -> {
-                    lock.close();
-                    var isWorking = new CountDownLatch(1);
-                    locks.exclusive("stock").acquireAsync().thenAccept(held -> Work.runForever(isWorking));
-                    System.out.println("queued");
-                    isWorking.await();
-                }
-                case "endless-thread" -> {
-                    Runtime.getRuntime().addShutdownHook(new Thread(locks::close));
-                    var isWorking = new CountDownLatch(1);
-                    var worker = new Thread(() -> {
-                        lock.check();
-                        Work.runForever(isWorking);
-                    });
-                    worker.setDaemon(true);
-                    worker.start();
-                    isWorking.await();
-                }
-                case "draining-executor", "endless-executor" -> startExecutor();
-                case "endless-until-hook" -> {
-                    var reader = Locks.fromEnvironment();
-                    Runtime.getRuntime().addShutdownHook(new Thread(() -> {
-                        new Scanner(System.in).hasNext(); // Block until the test closes stdin.
-                        lock.releaseInBackground();
-                        awaitRelease(reader);
-                    }));
-                    System.out.println("works");
-                    new CountDownLatch(1).await();
-                }
-                case "waiting-hook" -> {
-                    // The hook ends only after the release, so it must not count as a user of the lock.
-                    var reader = Locks.fromEnvironment();
-                    Runtime.getRuntime().addShutdownHook(new Thread(() -> awaitRelease(reader)));
-                }
-                default -> {
-                    System.in.read(); // Block until the test closes stdin.
-                    System.out.println("still held: " + lock.isHeld());
-                    lock.close();
-                }
-            }
-        }
-
-        private static void awaitRelease(Locks reader) {
-            while (reader.get("orders").isHeld()) {
-                Thread.yield();
-            }
-        }
-
-        /** Starts a job that never touches the lock, and runs from the end of main until the test closes stdin. */
-        private static void startExecutor() {
-            var main = Thread.currentThread();
-            var jobs = Executors.newSingleThreadExecutor();
-            jobs.submit(() -> {
-                main.join();
-                System.out.println("works");
-                return System.in.read();
-            });
-            jobs.shutdown();
-        }
-    }
-
     private BufferedReader start(String scenario) throws Exception {
         var builder = new ProcessBuilder(
                 Path.of(System.getProperty("java.home"), "bin", "java").toString(),
                 "-cp",
                 System.getProperty("surefire.test.class.path", System.getProperty("java.class.path")),
-                Program.class.getName(),
+                ShutdownProgram.class.getName(),
                 scenario);
         builder.environment().keySet().removeIf(name -> name.startsWith("LEASEHOLD_"));
         builder.environment().put("LEASEHOLD_HTTP", " '" + NODE.address() + "' ");
@@ -173,7 +59,7 @@ class ShutdownTest {
     }
 
     @ParameterizedTest
-    @ValueSource(strings = {"return", "idle-threads", "ended-callback"})
+    @ValueSource(strings = {"return", "ended-callback", "other-client", "close"})
     void unclosedLockIsReleasedWhenMainReturns(String scenario) throws Exception {
         start(scenario);
         assertEquals(0, program.waitFor());
@@ -218,11 +104,40 @@ class ShutdownTest {
         assertNotEquals(0, holderToken(observer, "stock"));
     }
 
-    @Test
-    void closeInShutdownHookKeepsLockThatAnotherThreadHasUsed() throws Exception {
-        start("endless-thread");
+    @ParameterizedTest
+    @ValueSource(strings = {"endless-daemon", "endless-daemon-and-close", "endless-hook"})
+    void lockIsLeftToExpireUnderThreadThatNeverTouchesIt(String scenario) throws Exception {
+        var output = start(scenario);
+        var report = output.readLine();
+        assertTrue(report.startsWith("leasehold: not yet released at shutdown: orders, which stays held"), report);
+        program.getOutputStream().close();
         assertEquals(0, program.waitFor());
         assertNotEquals(0, holderToken(observer, "orders"));
+    }
+
+    @Test
+    @Timeout(120)
+    @EnabledForJreRange(min = JRE.JAVA_21)
+    void lockIsLeftToExpireUnderVirtualThreadWithoutCarrier() throws Exception {
+        start("endless-virtual-thread");
+        assertEquals(0, program.waitFor());
+        assertNotEquals(0, holderToken(observer, "orders"));
+    }
+
+    @ParameterizedTest
+    @ValueSource(strings = {"endless-run", "endless-try", "endless-run-that-hook-interrupts"})
+    void interruptedBlockKeepsLockWhileItsJobRuns(String scenario) throws Exception {
+        assertEquals("works", start(scenario).readLine());
+        program.toHandle().destroy();
+        assertEquals(143, program.waitFor());
+        assertNotEquals(0, holderToken(observer, "orders"));
+    }
+
+    @Test
+    void exitResumesRenewalsThatCloseHasStopped() throws Exception {
+        assertTrue(start("endless-hook-after-close").lines().anyMatch("closed"::equals));
+        long leaseMs = leaseMs();
+        waitUntil(() -> leaseMs() > leaseMs + ShutdownProgram.SHORT_TTL.toMillis());
     }
 
     @Test
@@ -255,13 +170,6 @@ class ShutdownTest {
         assertTrue(report.startsWith("leasehold: not yet released at shutdown: orders"), report);
         program.getOutputStream().close();
         assertEquals(143, program.waitFor());
-        assertEquals(0, holderToken(observer, "orders"));
-    }
-
-    @Test
-    void hookDoesNotKeepLockWhenMainReturns() throws Exception {
-        start("waiting-hook");
-        assertEquals(0, program.waitFor());
         assertEquals(0, holderToken(observer, "orders"));
     }
 

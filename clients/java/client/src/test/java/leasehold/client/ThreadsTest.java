@@ -128,11 +128,4 @@ class ThreadsTest {
         closing.get();
         assertTrue(observer.get("a").isFree());
     }
-
-    @Test
-    void closeReleasesPlainHandleAfterGracePeriod() {
-        startWork(() -> locks.tryAcquire("a").lock());
-        locks.close();
-        assertTrue(observer.get("a").isFree());
-    }
 }

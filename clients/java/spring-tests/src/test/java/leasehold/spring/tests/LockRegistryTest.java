@@ -106,7 +106,8 @@ class LockRegistryTest {
     void unlockAfterLossThrows() throws Exception {
         var lock = registry.obtain("group");
         lock.lock();
-        var waiter = locks.exclusive("app/group").acquireAsync();
+        var waiter = CompletableFuture.supplyAsync(
+                locks.exclusive("app/group")::acquireUninterruptibly, task -> new Thread(task).start());
         waitUntil(() -> locks.get("app/group").waiters() == 1);
         fake.lose("app/group");
         waiter.get();
@@ -172,7 +173,7 @@ class LockRegistryTest {
         var lock = registry.obtain("group");
         assertTrue(lock.tryLock(Duration.ZERO, Duration.ofDays(2)));
         registry.renewLock("group", Duration.ofMillis(500));
-        locks.exclusive("app/group").acquireAsync().get().close();
+        locks.exclusive("app/group").acquire().close();
         assertThrows(LockLostException.class, lock::unlock);
     }
 

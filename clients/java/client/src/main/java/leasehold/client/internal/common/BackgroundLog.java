@@ -45,9 +45,7 @@ public final class BackgroundLog {
     }
 
     private static void awaitBriefly(Runnable task, Executor executor) {
-        CompletableFuture.runAsync(task, executor)
-                .completeOnTimeout(null, FLUSH_MS_MAX, MILLISECONDS)
-                .join();
+        Futures.awaitUninterruptibly(CompletableFuture.runAsync(task, executor), MILLISECONDS.toNanos(FLUSH_MS_MAX));
     }
 
     /** {@code error} may be null. */

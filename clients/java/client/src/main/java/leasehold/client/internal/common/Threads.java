@@ -8,7 +8,7 @@ import java.util.Set;
 public final class Threads {
     private static final Set<String> JVM_GROUPS = Set.of("system", "InnocuousThreadGroup");
     // Neither the JDK nor Spring has an API that identifies these threads, so their names must do.
-    private static final String MAIN_NAME = "main";
+    private static final String CARRIER_GROUP = "CarrierThreads";
     private static final String LAUNCHER_NAME = "DestroyJavaVM";
     private static final Set<String> SPRING_HOOK_NAMES =
             Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
@@ -26,10 +26,7 @@ public final class Threads {
 
     /** Returns the live platform threads that may be running application code. */
     public static List<Thread> ofApplication() {
-        var root = Thread.currentThread().getThreadGroup();
-        while (root.getParent() != null) {
-            root = root.getParent();
-        }
+        var root = rootGroup();
         var threads = new Thread[root.activeCount() + 1];
         int count;
         while ((count = root.enumerate(threads)) == threads.length) {
@@ -40,21 +37,16 @@ public final class Threads {
                 .toList();
     }
 
-    /** Returns whether a thread belongs to this library, and runs no application code at the moment. */
-    public static boolean isIdleOwn(Thread thread) {
-        return thread instanceof Own own && !own.isInCallback;
-    }
-
     /**
-     * Returns whether this is the launcher's thread. It replaces the main thread when {@code main} returns, waits for
-     * all non-daemon threads, and then runs the shutdown hooks.
+     * Virtual threads cannot be listed, and a parked one needs no carrier thread. The JDK creates the group of its
+     * carriers when the first virtual thread starts, and never removes it.
      */
-    public static boolean isLauncher(Thread thread) {
-        return thread != null && thread.getName().equals(LAUNCHER_NAME);
-    }
-
-    public static boolean isMain(Thread thread) {
-        return thread.getName().equals(MAIN_NAME);
+    public static boolean mayHaveVirtualThreads() {
+        var root = rootGroup();
+        var groups = new ThreadGroup[root.activeGroupCount() + 1];
+        int count = root.enumerate(groups, false);
+        return count == groups.length
+                || Arrays.stream(groups, 0, count).anyMatch(group -> CARRIER_GROUP.equals(group.getName()));
     }
 
     public static boolean isSpringHook(Thread thread) {
@@ -76,8 +68,22 @@ public final class Threads {
         }
     }
 
+    private static ThreadGroup rootGroup() {
+        var root = Thread.currentThread().getThreadGroup();
+        while (root.getParent() != null) {
+            root = root.getParent();
+        }
+        return root;
+    }
+
     private static boolean belongsToApplication(Thread thread) {
+        if (thread instanceof Own own) {
+            return own.isInCallback;
+        }
+        // A thread that has ended since it was listed has no group. It counts, because it may have started another.
         var group = thread.getThreadGroup();
-        return !isIdleOwn(thread) && !isLauncher(thread) && group != null && !JVM_GROUPS.contains(group.getName());
+        boolean belongsToJvm = group != null && JVM_GROUPS.contains(group.getName()) && thread.isDaemon();
+        // The launcher replaces the main thread when main returns, and only waits for the non-daemon threads.
+        return !belongsToJvm && !thread.getName().equals(LAUNCHER_NAME);
     }
 }

@@ -168,10 +168,9 @@ public final class Engine {
         queries.forEach(query -> query.result.cancel(false));
     }
 
-    /** Releases locks, and waits up to {@link Constants#RELEASE_WAIT} for all releases, including background ones. */
-    void releaseAllExcept(Predicate<HoldHandle> isKept, Consumer<HoldHandle> release) {
-        var remaining = holds.stream().filter(isKept.negate()).toList();
-        remaining.forEach(release);
+    /** Waits up to {@link Constants#RELEASE_WAIT} for the releases that have begun, including background ones. */
+    void awaitPendingReleases() {
+        var remaining = holds.stream().filter(hold -> !hold.isOpen()).toList();
         long deadline = System.nanoTime() + Constants.RELEASE_WAIT;
         remaining.forEach(hold -> hold.awaitFinished(deadline - System.nanoTime()));
         loop.run(this::disconnectIfIdle);

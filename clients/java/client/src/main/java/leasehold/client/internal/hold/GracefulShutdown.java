@@ -1,8 +1,7 @@
 package leasehold.client.internal.hold;
 
-import static leasehold.client.internal.hold.ShutdownScope.CLIENT;
-import static leasehold.client.internal.hold.ShutdownScope.JVM;
-
+import java.util.List;
+import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import leasehold.client.internal.common.BackgroundLog;
@@ -10,13 +9,17 @@ import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Threads;
 
 /**
- * Releases the locks when the JVM shuts down or the client is closed. Both take the same steps:
+ * Ends the holds when the JVM shuts down or the client is closed.
+ *
+ * <p>The invariant: a lock that the application has not released is released only if no other thread can run. Any
+ * thread may be working under a lock without ever touching it, such as that of an executor which another shutdown hook
+ * is draining. Both endings take the same steps:
  *
  * <ol>
  *   <li>End the waits, so that they are not granted the locks that this client releases.
- *   <li>Release the holds that are not {@linkplain ShutdownScope in use}, and signal the work under the others to stop.
- *   <li>Wait for that work, for at most the grace period.
- *   <li>Release the rest, except for the holds that are still in use.
+ *   <li>Signal the work to stop.
+ *   <li>Wait, for at most the grace period, until the application has released its locks or no other thread is left.
+ *   <li>Leave the rest to expire. During the JVM's shutdown, they are renewed until it halts.
  * </ol>
  */
 public final class GracefulShutdown implements Runnable {
@@ -33,69 +36,77 @@ public final class GracefulShutdown implements Runnable {
     /** Implements the shutdown hook. */
     @Override
     public void run() {
+        engine.holds().forEach(HoldHandle::wake); // Resumes the renewals of the locks that were left to expire.
         try {
             awaitSpringHooks();
             engine.shutDown();
+            releaseIfOnlyThread(HoldHandle::releaseAtExit);
             // A thread with a plain handle may finish its own work undisturbed during the grace period.
-            releaseOrSignal(JVM, hold -> hold.hasTask() || !ShutdownScope.isRunning(hold.holderThread()));
-            awaitWork(JVM, hold -> !hasCloseWaited || hold.outlivesClient());
+            openHolds(hold -> hold.hasTask() || !hasRunningHolder(hold)).forEach(HoldHandle::stopWork);
+            awaitRelease(hold -> !hasCloseWaited || hold.outlivesClient(), HoldHandle::releaseAtExit);
         } catch (InterruptedException interrupted) {
             // Treat an interrupt as a request to skip the rest of the grace period.
         }
         engine.rejectRequests();
-        var kept = engine.holds().stream().filter(JVM.inUse()).collect(Collectors.toSet());
-        kept.forEach(HoldHandle::stopWork);
-        engine.releaseAllExcept(kept::contains, JVM::release);
+        engine.holds().forEach(HoldHandle::stopWork);
+        engine.awaitPendingReleases();
         reportUnreleased();
     }
 
     /** Implements {@code Locks.close}. */
     public void closeClient() {
         engine.rejectRequests();
-        engine.holds().stream().filter(hold -> !hold.isOpen()).forEach(HoldHandle::abandon);
-        var scope = ShutdownHook.hasShutdownBegun() ? JVM : CLIENT;
-        if (scope == JVM && !engine.holds().isEmpty()) {
-            ShutdownHook.awaitExitingThread(POLL_INTERVAL_MS);
-        }
-        Predicate<HoldHandle> endsWithClient = hold -> !hold.outlivesClient();
-        releaseOrSignal(scope, endsWithClient);
+        engine.holds().stream().filter(HoldHandle::isWaiting).forEach(HoldHandle::cancelForClose);
+        boolean isExiting = ShutdownHook.hasShutdownBegun();
+        Consumer<HoldHandle> release = isExiting ? HoldHandle::releaseAtExit : HoldHandle::abandon;
+        Predicate<HoldHandle> endsWithClient = hold -> !(hold.outlivesClient() && hasRunningHolder(hold));
+        releaseIfOnlyThread(release);
+        openHolds(endsWithClient).forEach(HoldHandle::stopWork);
         try {
-            awaitWork(scope, endsWithClient);
-            if (scope == JVM) {
-                hasCloseWaited = true;
-            }
+            awaitRelease(endsWithClient, release);
+            hasCloseWaited = isExiting;
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         }
-        var isKept = scope.inUse();
-        if (scope == CLIENT) {
-            // A plain handle has no task and may never be closed, so a JVM that keeps running must release it.
-            isKept = isKept.and(hold -> hold.outlivesClient() || hold.hasTask());
-        }
-        engine.releaseAllExcept(isKept, scope::release);
+        // A running task ends its hold itself. A plain handle may never be closed, so it must not be renewed for ever.
+        openHolds(endsWithClient.and(hold -> !(hold.hasTask() && hasRunningHolder(hold))))
+                .forEach(HoldHandle::leaveToExpire);
+        engine.awaitPendingReleases();
     }
 
-    private void releaseOrSignal(ShutdownScope scope, Predicate<HoldHandle> isSignaled) {
-        var isInUse = scope.inUse();
-        for (var hold : engine.holds().stream().filter(HoldHandle::isOpen).toList()) {
-            if (!isInUse.test(hold)) {
-                scope.release(hold);
-            } else if (isSignaled.test(hold)) {
-                hold.stopWork();
-            }
+    /** Returns whether the acquiring call may still be going on in another thread. This never justifies a release. */
+    private static boolean hasRunningHolder(HoldHandle hold) {
+        var thread = hold.holderThread();
+        return thread == null
+                || thread.isAlive() && thread != Thread.currentThread() && thread != ShutdownHook.exitingThread();
+    }
+
+    private List<HoldHandle> openHolds(Predicate<HoldHandle> filter) {
+        return engine.holds().stream().filter(HoldHandle::isOpen).filter(filter).toList();
+    }
+
+    /** An unfinished asynchronous task keeps its lock, because it can go on without a thread, as with pending I/O. */
+    private void releaseIfOnlyThread(Consumer<HoldHandle> release) {
+        var holds = openHolds(hold -> !hold.hasAsyncTask());
+        if (!holds.isEmpty() && !ShutdownHook.canOtherThreadRun()) {
+            holds.forEach(release);
         }
     }
 
-    private void awaitWork(ShutdownScope scope, Predicate<HoldHandle> isAwaited) throws InterruptedException {
+    private void awaitRelease(Predicate<HoldHandle> isAwaited, Consumer<HoldHandle> release)
+            throws InterruptedException {
         long deadline = System.nanoTime() + Clock.clampedNanos(engine.settings.shutdownGrace());
-        while (System.nanoTime() - deadline < 0 && engine.anyHold(scope.inUse().and(isAwaited))) {
+        while (System.nanoTime() - deadline < 0 && engine.anyHold(isAwaited.and(HoldHandle::isOpen))) {
             Thread.sleep(POLL_INTERVAL_MS);
+            releaseIfOnlyThread(release);
         }
     }
 
     /** Waits for Spring's shutdown hook, which finishes work that may still need locks, and then closes this client. */
     private static void awaitSpringHooks() throws InterruptedException {
-        Thread.sleep(POLL_INTERVAL_MS); // Hooks start concurrently, so give Spring's hook time to start.
+        do { // Sleeping first also lets brief hooks end, such as that of java.util.logging.
+            Thread.sleep(POLL_INTERVAL_MS);
+        } while (!ShutdownHook.haveAllHooksStarted());
         for (var thread : Threads.ofApplication()) {
             if (Threads.isSpringHook(thread)) {
                 thread.join();
@@ -116,8 +127,7 @@ public final class GracefulShutdown implements Runnable {
     private static String describe(HoldHandle hold) {
         return "leasehold: not yet released at shutdown: " + String.join(", ", hold.names())
                 + (hold.isOpen()
-                        ? ", which stays held until it is closed or its lease expires: a thread may still be using it. "
-                                + "Close the lock when its work ends, or raise shutdownGrace"
+                        ? ", which stays held until it is closed or its lease expires: " + HoldHandle.EXPIRY_ADVICE
                         : ", which may stay held until its lease expires: no node has confirmed its release yet");
     }
 }

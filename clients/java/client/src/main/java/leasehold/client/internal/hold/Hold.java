@@ -44,6 +44,8 @@ public final class Hold {
     boolean isAwaitingRelease;
     /** Over plain HTTP, each long poll occupies a connection. */
     boolean mayLongPoll = true;
+    /** While true, held locks are not renewed, and their expiry sends no release. */
+    boolean isRenewalPaused;
     /** The exit status that a release reports, unless the locks were lost. */
     int exitStatus = ExitStatus.SUCCESS;
     /** The exit status that a release reports after a loss. */
@@ -61,7 +63,7 @@ public final class Hold {
     private List<String> tokens = List.of();
     private Deadline deadline = Deadline.NOT_GRANTED;
     private Deadline maxHold = Deadline.NONE;
-    /** Whether the maximum hold has passed, and the work may still be running. No request is sent until the release. */
+    /** Whether the renewals were stopped, and the work may still be running. No request is sent until the release. */
     private boolean isLapsing;
 
     /** The requests whose responses are still accepted, by request number. */
@@ -195,7 +197,7 @@ public final class Hold {
     /** Marks the locks as lost if the given deadline has passed. */
     void expireIfDue(Deadline due, long now) {
         if (state == State.HELD && now >= due.at()) {
-            isLapsing = due.reason().equals(HoldStatus.MAX_HOLD);
+            isLapsing = isRenewalPaused || due.reason().equals(HoldStatus.MAX_HOLD);
             end(State.LOST, due.reason(), now);
         }
     }
@@ -336,7 +338,7 @@ public final class Hold {
 
     /** Returns when the next request is due. */
     private long dueAt() {
-        if (isLapsing) {
+        if (isLapsing || isRenewalPaused && state == State.HELD) {
             return Clock.NEVER;
         }
         if (!hasSent()) {

@@ -2,15 +2,12 @@ package leasehold.client.internal.hold;
 
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
-import java.util.Collections;
 import java.util.List;
 import java.util.Map;
-import java.util.Set;
-import java.util.WeakHashMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutionException;
-import java.util.stream.Stream;
+import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.hold.Hold.State;
@@ -21,6 +18,9 @@ import leasehold.client.internal.selection.Constants;
  * published, and sets volatile flags that the driver's next step applies.
  */
 public final class HoldHandle {
+    static final String EXPIRY_ADVICE = "other threads may still be working under it. "
+            + "Close the lock, or return from its block, when the work has stopped";
+
     public final Interrupter interrupter = new Interrupter();
 
     final long createdAt;
@@ -44,14 +44,12 @@ public final class HoldHandle {
 
     private volatile boolean isAbandoned;
     private boolean suppressesResult;
-    /** The threads other than {@link #holderThread} that have used the locks, or null. Guarded by this object. */
-    private Set<Thread> otherUsers;
 
     private volatile long releaseDelay;
     private volatile int exitStatus = ExitStatus.SUCCESS;
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
-    private volatile boolean isScoped;
+    private volatile boolean isLeftToExpire;
     /** Unlike the maximum hold, any thread may move it at any time, so it is not part of the state machine. */
     private volatile Deadline timeLimit = Deadline.NONE;
 
@@ -86,26 +84,6 @@ public final class HoldHandle {
 
     Thread holderThread() {
         return holderThread;
-    }
-
-    /** Records that the application is using the locks on the current thread. */
-    public HoldHandle recordUse() {
-        if (Thread.currentThread() != holderThread) {
-            synchronized (this) {
-                if (otherUsers == null) {
-                    otherUsers = Collections.newSetFromMap(new WeakHashMap<>());
-                }
-                otherUsers.add(Thread.currentThread());
-            }
-        }
-        return this;
-    }
-
-    /** Returns the threads that have acquired or used the locks. */
-    synchronized Stream<Thread> users() {
-        var others =
-                otherUsers == null ? List.<Thread>of() : otherUsers.stream().toList();
-        return Stream.concat(Stream.ofNullable(holderThread), others.stream());
     }
 
     /**
@@ -233,6 +211,38 @@ public final class HoldHandle {
         return isAbandoned;
     }
 
+    /** Returns whether the JVM's shutdown has begun, even if this client has not yet signaled the work to stop. */
+    public static boolean isJvmExiting() {
+        return ShutdownHook.hasShutdownBegun();
+    }
+
+    /**
+     * Handles the end of a block that a shutdown has interrupted. Work that the block handed to another thread may
+     * still be running, so the locks are then left to expire. Returns false if the caller must release them.
+     */
+    public boolean keepForOtherThreads() {
+        boolean isKept = isOpen() && ShutdownHook.canOtherThreadRun();
+        if (isKept) {
+            leaveToExpire();
+        }
+        return isKept;
+    }
+
+    /** Reports a loss, and renews the locks only during the JVM's shutdown. The application can still release them. */
+    void leaveToExpire() {
+        stopWork();
+        if (!isLeftToExpire && engine.isReal() && !isJvmExiting()) {
+            var message = "leaving " + String.join(", ", names) + " to expire: " + EXPIRY_ADVICE;
+            BackgroundLog.log(System.Logger.Level.WARNING, message, null);
+        }
+        isLeftToExpire = true;
+        driver.wake();
+    }
+
+    void wake() {
+        driver.wake();
+    }
+
     /** Like {@code release(0)}, but later holds on the same locks wait for the release to finish. */
     public void releaseInBackground() {
         // Queue this before the release becomes visible, so that it precedes any hold started in reaction to the
@@ -254,6 +264,17 @@ public final class HoldHandle {
         });
     }
 
+    /** Cancels the wait. This runs on the event loop, so that it cannot release a grant that arrives meanwhile. */
+    void cancelForClose() {
+        engine.loop.run(() -> {
+            if (status.state() == State.WAITING) {
+                abandon();
+            } else {
+                stopWork(); // It has just been granted.
+            }
+        });
+    }
+
     public void expireAfter(long delay) {
         if (isHeld()) {
             timeLimit = Deadline.after(delay, engine.clock.now(), HoldStatus.TIME_LIMIT);
@@ -269,18 +290,14 @@ public final class HoldHandle {
         return outlivesClient;
     }
 
-    /** Declares that the locks belong to a task that releases them when it ends. */
-    public void markScoped() {
-        isScoped = true;
-    }
-
-    boolean isScoped() {
-        return isScoped;
+    /** Returns whether the locks belong to a task of {@code callAsync} that has not ended. */
+    boolean hasAsyncTask() {
+        return holderThread == null && !isLeftToExpire;
     }
 
     /** Returns whether running work will release the locks after it has been notified of a loss. */
     boolean hasTask() {
-        return isScoped || interrupter.isArmed();
+        return hasAsyncTask() || interrupter.isArmed();
     }
 
     /** Applies a {@code lost} response without waiting for the next renewal. Must be called on the event loop. */
@@ -296,7 +313,7 @@ public final class HoldHandle {
         }
     }
 
-    /** Releases the locks even if they are still in use, and reports the loss to the holder. */
+    /** Releases the locks or cancels the wait, and reports the loss to the holder. */
     void abandon() {
         if (isLockNeeded) {
             isAbandoned = true;
@@ -307,7 +324,7 @@ public final class HoldHandle {
         }
     }
 
-    /** Releases locks that no running thread uses, without reporting a loss. */
+    /** Releases the locks without reporting a loss. */
     void releaseAtExit() {
         if (isLockNeeded) {
             release(0);
@@ -326,6 +343,7 @@ public final class HoldHandle {
 
     /** Applies any expiry or release that other threads have flagged. Returns the current time. */
     long applyUserEvents(Hold hold) {
+        hold.isRenewalPaused = isLeftToExpire && !isJvmExiting();
         var deadline = effectiveDeadline(hold.deadline());
         long now = engine.clock.now(); // Read last, so that it is not before a deadline that has passed.
         hold.expireIfDue(deadline, now);

@@ -17,6 +17,11 @@ public final class Interrupter {
         return thread != null;
     }
 
+    /** Returns whether this object has interrupted the current thread, and is still armed. */
+    public synchronized boolean hasInterruptedCurrentThread() {
+        return isSent && thread == Thread.currentThread();
+    }
+
     synchronized void trigger() {
         isTriggered = true;
         if (thread != null && !isSent) {
@@ -30,7 +35,7 @@ public final class Interrupter {
      * that it does not leak into unrelated work.
      */
     public synchronized void disarm() {
-        if (isSent && thread == Thread.currentThread()) {
+        if (hasInterruptedCurrentThread()) {
             Thread.interrupted();
         }
         thread = null;

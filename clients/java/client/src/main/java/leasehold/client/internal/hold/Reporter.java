@@ -1,6 +1,5 @@
 package leasehold.client.internal.hold;
 
-import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.time.Duration;
@@ -12,6 +11,7 @@ import java.util.function.Consumer;
 import leasehold.client.LockReport.Outcome;
 import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.common.BoundedExecutor;
+import leasehold.client.internal.common.Futures;
 import leasehold.client.internal.hold.Hold.State;
 
 /** Calls the {@code onLock} hook with one report at a time, in order, outside the event loop. */
@@ -37,7 +37,7 @@ public final class Reporter {
     void flush() {
         var flushed = new CompletableFuture<Void>();
         executor.execute(() -> flushed.complete(null));
-        flushed.completeOnTimeout(null, FLUSH_TIMEOUT, NANOSECONDS).join();
+        Futures.awaitUninterruptibly(flushed, FLUSH_TIMEOUT);
     }
 
     private void submit(Report report) {

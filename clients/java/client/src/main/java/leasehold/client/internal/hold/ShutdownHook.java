@@ -1,7 +1,5 @@
 package leasehold.client.internal.hold;
 
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.TimeUnit;
 import leasehold.client.internal.common.Threads;
 
 /**
@@ -9,7 +7,7 @@ import leasehold.client.internal.common.Threads;
  * event loop.
  */
 final class ShutdownHook {
-    private static final CompletableFuture<Thread> EXITING_THREAD = new CompletableFuture<>();
+    private static volatile Thread exitingThread;
 
     private final Thread thread;
     private boolean isRegistered;
@@ -19,7 +17,7 @@ final class ShutdownHook {
             /** The JVM starts the hooks on the thread that exits. */
             @Override
             public void start() {
-                EXITING_THREAD.complete(Thread.currentThread());
+                exitingThread = Thread.currentThread();
                 super.start();
             }
         };
@@ -27,15 +25,24 @@ final class ShutdownHook {
 
     /** Returns the thread that is waiting for the hooks, as in {@code System.exit}, or null before that. */
     static Thread exitingThread() {
-        return EXITING_THREAD.getNow(null);
+        return exitingThread;
     }
 
-    /** An application's hook may start before any of this class. */
-    static void awaitExitingThread(long timeoutMs) {
-        EXITING_THREAD
-                .copy()
-                .completeOnTimeout(null, timeoutMs, TimeUnit.MILLISECONDS)
-                .join();
+    /** The exiting thread starts the hooks one by one, and only then waits for them. */
+    static boolean haveAllHooksStarted() {
+        var exiting = exitingThread;
+        return exiting != null && exiting.getState() == Thread.State.WAITING;
+    }
+
+    /**
+     * Returns whether application code can still run on any thread but the current one. That includes idle threads,
+     * daemon threads and hooks that have yet to start. It excludes the exiting thread, which never returns.
+     */
+    static boolean canOtherThreadRun() {
+        return hasShutdownBegun() && !haveAllHooksStarted()
+                || Threads.ofApplication().stream()
+                        .anyMatch(thread -> thread != Thread.currentThread() && thread != exitingThread)
+                || Threads.mayHaveVirtualThreads();
     }
 
     static boolean hasShutdownBegun() {

@@ -1,0 +1,138 @@
+package leasehold.client;
+
+import static leasehold.client.Conditions.holderToken;
+import static leasehold.client.Conditions.waitUntil;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.io.IOException;
+import java.io.InterruptedIOException;
+import java.time.Duration;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
+
+/** Tests what becomes of a held lock when its client is closed, in a JVM whose other threads go on. */
+@Timeout(60)
+class CloseTest {
+    @RegisterExtension
+    static final RealNode NODE = new RealNode();
+
+    private final String name = UUID.randomUUID().toString();
+    private final Locks locks = NODE.builder().shutdownGrace(Duration.ZERO).build();
+    private final Locks observer = NODE.builder().build();
+    private final LockRequest request = locks.exclusive(name).ttl(Duration.ofHours(1));
+    private final CompletableFuture<HeldLock> started = new CompletableFuture<>();
+
+    @AfterEach
+    void tearDown() {
+        observer.close();
+    }
+
+    /** Blocks until the close that it starts has interrupted the current thread. */
+    private void awaitInterruptByClose(HeldLock lock) throws InterruptedException {
+        started.complete(lock);
+        new Thread(locks::close).start();
+        Thread.sleep(Long.MAX_VALUE);
+    }
+
+    private void assertHeldUntilClosed(HeldLock lock) throws InterruptedException {
+        assertEquals(lock.token(), holderToken(observer, name));
+        lock.close();
+        waitUntil(() -> observer.get(name).isFree());
+    }
+
+    @Test
+    void plainHandleGetsLossSignalAndExpires() throws Exception {
+        var lock = request.ttl(Duration.ofSeconds(4)).acquire();
+        locks.close();
+        assertEquals(Loss.Reason.RELEASED, lock.loss().get().reason());
+        waitUntil(() -> observer.get(name).isFree());
+        var history = NODE.history(name);
+        assertTrue(history.contains("\"reason\":\"expired\""), history);
+    }
+
+    @Test
+    void plainHandleCanStillBeReleased() throws Exception {
+        var lock = request.acquire();
+        locks.close();
+        assertThrows(LockLostException.class, lock::check);
+        assertHeldUntilClosed(lock);
+    }
+
+    @Test
+    void blockThatTranslatesInterruptKeepsLock() throws Exception {
+        assertThrows(
+                LockLostException.class,
+                () -> request.run(lock -> {
+                    try {
+                        awaitInterruptByClose(lock);
+                    } catch (InterruptedException interrupted) {
+                        throw new IOException("the export was aborted");
+                    }
+                }));
+        assertHeldUntilClosed(started.get());
+    }
+
+    @Test
+    void blockThatRestoresInterruptKeepsLock() throws Exception {
+        assertThrows(
+                LockLostException.class,
+                () -> request.run(lock -> {
+                    assertThrows(InterruptedException.class, () -> awaitInterruptByClose(lock));
+                    Thread.currentThread().interrupt();
+                    throw new InterruptedIOException();
+                }));
+        assertHeldUntilClosed(started.get());
+    }
+
+    @Test
+    void interruptedTryWithResourcesKeepsLock() throws Exception {
+        assertThrows(InterruptedException.class, () -> {
+            try (var lock = request.acquire().interruptOnLoss()) {
+                awaitInterruptByClose(lock);
+            }
+        });
+        assertFalse(Thread.interrupted());
+        assertHeldUntilClosed(started.get());
+    }
+
+    @Test
+    void asyncTaskThatFailsAfterStopKeepsLock() throws Exception {
+        var result = request.callAsync(lock -> {
+            started.complete(lock);
+            return lock.loss().thenRun(lock::check);
+        });
+        started.get();
+        locks.close();
+        assertThrows(ExecutionException.class, result::get);
+        assertHeldUntilClosed(started.get());
+    }
+
+    @Test
+    void blockThatReturnsOnInterruptReleasesLock() throws Exception {
+        assertThrows(
+                LockLostException.class,
+                () -> request.run(lock -> {
+                    assertThrows(InterruptedException.class, () -> awaitInterruptByClose(lock));
+                }));
+        waitUntil(() -> observer.get(name).isFree());
+    }
+
+    @Test
+    void blockThatApplicationInterruptsReleasesLock() {
+        assertThrows(
+                InterruptedException.class,
+                () -> request.run(lock -> {
+                    Thread.currentThread().interrupt();
+                    Thread.sleep(Long.MAX_VALUE);
+                }));
+        assertTrue(observer.get(name).isFree());
+    }
+}
