@@ -61,11 +61,6 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
-      # The jars run on Java 17, but only a newer JDK builds all of their classes.
-      - uses: actions/setup-java@v4
-        with:
-          distribution: temurin
-          java-version: "25"
       # The runner has Helm and Maven.
       - run: sudo apt-get update -qq && sudo apt-get install -qq -y skopeo umoci qemu-user
       - uses: actions/download-artifact@v4
