@@ -44,7 +44,7 @@
 //! - **Unit tests without a cluster:** [`Fake`].
 //! - **Encryption:** [`ClientOptions::with_secret_file`] or [`ClientOptions::with_authority_file`].
 //! - **Authentication:** [`ClientOptions::with_token_file`].
-//! - **Graceful shutdown:** [`Client::shutdown`] signals the work to stop, and releases the locks whose work has.
+//! - **Graceful shutdown:** [`Client::shutdown`] signals the work to stop, and waits for it to drop its guards.
 //! - **Low-level calls by token or id:** [`Client::raw`], [`Client::release`], [`Client::renew`] and the like.
 //!
 //! # What to know

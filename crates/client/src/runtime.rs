@@ -63,6 +63,17 @@ impl TaskId {
     }
 }
 
+/// Returns whether the current thread's runtime is shutting down, and therefore drops its tasks wherever they are.
+pub(crate) fn is_shutting_down() -> bool {
+    // tokio has no query for this. Such a runtime cancels a new task at once, and nothing else can finish this one.
+    Handle::try_current().is_ok_and(|runtime| {
+        let probe = runtime.spawn(std::future::pending::<()>());
+        let is_cancelled = probe.is_finished();
+        probe.abort();
+        is_cancelled
+    })
+}
+
 pub(crate) async fn wait_for_zero(count: &watch::Sender<usize>) {
     // Cannot fail, because the caller holds the sender.
     let _ = count.subscribe().wait_for(|count| *count == 0).await;

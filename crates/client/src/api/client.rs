@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join, join_all};
 use leasehold_proto::v1::Revision;
 
 use crate::actor::Actor;
@@ -22,7 +22,6 @@ use crate::connection::resumable_watch::ResumableWatch;
 use crate::error::Error;
 use crate::hold::acquire::builder::{AcquireBuilder, LeaseSource};
 use crate::hold::client_core::ClientCore;
-use crate::hold::guard_core::EXIT_STATUS_LOST;
 use crate::hold::inner::ClientInner;
 use crate::hold::session::SessionCore;
 use crate::ids::SessionId;
@@ -192,13 +191,12 @@ impl Client {
     /// guards to be dropped or released, for at most 3 s or half of `timeout`. Drop your own guards first to
     /// avoid that delay. A session reports its own loss only afterward, so watch the guard.
     ///
-    /// If another task has acquired or used a guard that still exists, its work may be running, so its lease is left to
-    /// expire. The same applies once a guard's `cancellation_token` has been taken. Under another client's session, the
-    /// lock is instead released when the guard is dropped. **A move cannot be seen:** a task that is handed a guard must
-    /// call one of its methods, such as `token`, or the guard counts as the caller's own.
+    /// The client never releases the lock of a guard that still exists, because any thread may be working under it. Its
+    /// lease is left to expire. Under another client's session, the lock is instead released when the guard is dropped.
     ///
-    /// The client then closes the other sessions that it opened and the other per-lock leases, and releases the locks
-    /// that it holds under other clients' sessions. Finally, it waits for background work, and closes.
+    /// The client then closes the sessions that it opened, except those with such a guard. It also leaves a session to
+    /// expire if you still have its handle and have read its id, because other clients may hold locks under it: call
+    /// [`Session::close`] first. Finally, it waits for background work, and closes.
     pub async fn shutdown(&self, timeout: Duration) -> bool {
         let inner = self.inner();
         let deadline = inner.clock.now().after(timeout);
@@ -210,43 +208,29 @@ impl Client {
             with_timeout(RELEASE_WAIT.min(timeout / 2), dropped).await;
         };
         join(inner.shutdown_gate.close_and_drain(timeout), stop_work).await;
-        let in_use = inner.task_locks.leases_in_use();
-        if !in_use.is_empty() {
-            tracing::warn!(count = in_use.len(), "leaving locks to expire: other tasks have not dropped their guards");
+        let unreleased = inner.task_locks.unreleased_leases();
+        if !unreleased.is_empty() {
+            tracing::warn!(count = unreleased.len(), "leaving locks to expire: drop their guards before the shutdown");
         }
-        let is_unused = |core: &Arc<SessionCore>| !in_use.contains(&core.lease().id);
-        let attached = self.core.take_attached_sessions();
-        let (unused, attached_in_use): (Vec<_>, _) = attached.iter().filter_map(Weak::upgrade).partition(is_unused);
-        unused.iter().for_each(|core| core.detach());
-        let sessions = self.core.take_opened_sessions();
-        let sessions = sessions.iter().filter_map(Weak::upgrade).filter(is_unused);
-        let closing = sessions.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
-        let mut own_leases = inner.renewer.take_own_leases();
-        own_leases.retain(|lease| !in_use.contains(&lease.id) && !lease.is_past_max_hold());
-        let closing_own = own_leases.iter().map(|held| async { inner.close_lease(&held.id, deadline).await.is_ok() });
-        // Closing these leases would record a success.
-        let mut overdue = inner.task_locks.past_max_hold();
-        overdue.retain(|held| !in_use.contains(&held.lease.id));
-        let releasing = overdue.iter().map(|held| async {
-            inner.release_grants(&inner.options.namespace, &held.grants, EXIT_STATUS_LOST, deadline).await.is_ok()
-        });
-        let ending = join3(join_all(closing), join_all(closing_own), join_all(releasing));
-        let all = with_timeout(inner.time_until(deadline), ending).await;
+        let has_guard = |core: &Arc<SessionCore>| unreleased.contains(&core.lease().id);
+        // Closing a session releases all its locks, so one guard keeps the whole session open.
+        let opened = self.core.take_opened_sessions();
+        let idle = opened.iter().filter_map(Weak::upgrade).filter(|core| !has_guard(core) && !core.lease().is_shared());
+        let closing = idle.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
+        let closed = with_timeout(inner.time_until(deadline), join_all(closing)).await;
         let settled = self.settle(inner.time_until(deadline)).await;
-        if attached_in_use.is_empty() {
-            self.close();
+        if self.core.take_attached_sessions().iter().filter_map(Weak::upgrade).any(|core| has_guard(&core)) {
+            inner.spawner.spawn(self.clone().close_once_dropped());
         } else {
-            inner.spawner.spawn(self.clone().close_once_dropped(attached_in_use));
+            self.close();
         }
-        let closed = all.is_some_and(|(sessions, own, overdue)| [sessions, own, overdue].concat().iter().all(|ok| *ok));
-        settled && closed && in_use.is_empty()
+        settled && closed.is_some_and(|closed| closed.iter().all(|ok| *ok)) && unreleased.is_empty()
     }
 
-    /// Another client renews these sessions, so their locks would never expire.
-    async fn close_once_dropped(self, attached: Vec<Arc<SessionCore>>) {
+    /// Keeps the connection for the releases of guards under another client's session, whose locks would never expire.
+    async fn close_once_dropped(self) {
         let inner = self.inner();
         inner.stop_token.run_until_cancelled(inner.task_locks.wait_until_dropped()).await;
-        attached.iter().for_each(|core| core.detach());
         self.settle(RELEASE_WAIT).await;
         self.close();
     }

@@ -67,7 +67,7 @@ impl<M> Guard<M> {
     /// Returns the fencing token. It increases with every grant.
     #[must_use]
     pub fn token(&self) -> Token {
-        self.core.grants.record_use().first_grant().token
+        self.core.grants.first_grant().token
     }
 
     /// Returns the lease or session that the lock is attached to.
@@ -103,7 +103,7 @@ impl<M> Guard<M> {
 
     /// Waits until the lock is lost, and returns the reason.
     pub async fn lost(&self) -> Loss {
-        self.core.grants.record_use().wait_until_lost().await
+        self.core.grants.wait_until_lost().await
     }
 
     /// Waits until at most `margin` is left, or the lock is lost. Stop the protected work when this returns.
@@ -114,7 +114,7 @@ impl<M> Guard<M> {
     /// Returns a token that is cancelled when the lock is lost. Use it for the work that the lock protects.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.core.grants.cancellation_token()
+        self.core.grants.loss_token().child_token()
     }
 
     /// Replaces the value published with the grant, if it still has this version. A grant starts at version 0, and each

@@ -28,7 +28,7 @@ impl MultiGuard {
     /// Returns the locks and their tokens, in the order requested.
     #[must_use]
     pub fn grants(&self) -> &[GrantInfo] {
-        &self.core.grants.record_use().grants
+        &self.core.grants.grants
     }
 
     /// Returns the fencing token of one of the locks.
@@ -84,7 +84,7 @@ impl MultiGuard {
     /// locks have their own lease and another client releases one of them by its token, the loss is detected within a
     /// third of the TTL.
     pub async fn lost(&self) -> Loss {
-        self.core.grants.record_use().wait_until_lost().await
+        self.core.grants.wait_until_lost().await
     }
 
     /// Waits until at most `margin` is left, or any lock is lost.
@@ -95,7 +95,7 @@ impl MultiGuard {
     /// Returns a token that is cancelled when any lock is lost.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.core.grants.cancellation_token()
+        self.core.grants.loss_token().child_token()
     }
 
     /// Sets the exit status that is sent when the guard is released or dropped. The history of the locks records any

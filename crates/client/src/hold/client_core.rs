@@ -13,9 +13,9 @@ use crate::hold::session::{DefaultSession, SessionCore};
 pub(crate) struct ClientCore {
     pub(crate) inner: Arc<ClientInner>,
     pub(crate) default_session: DefaultSession,
-    /// Sessions that this client opened. They are closed on shutdown.
+    /// Sessions that this client opened. A shutdown closes the idle ones.
     opened_sessions: Mutex<Vec<Weak<SessionCore>>>,
-    /// Sessions that another client opened. On shutdown, this client only detaches from them.
+    /// Sessions that another client opened. A shutdown does not close them.
     attached_sessions: Mutex<Vec<Weak<SessionCore>>>,
 }
 

@@ -15,7 +15,7 @@ use crate::hold::session::{InFlightRequest, SessionCore};
 use crate::ids::{LeaseId, SessionId};
 use crate::loss::Loss;
 use crate::mode::GrantInfo;
-use crate::runtime::with_timeout;
+use crate::runtime::{is_shutting_down, with_timeout};
 use crate::types::{Acquired, ReleasedLock};
 
 /// What an explicit release reports unless the application has set an exit status.
@@ -23,7 +23,7 @@ pub(crate) const EXIT_STATUS_SUCCESS: i32 = 0;
 /// What a guard reports that is dropped by a panic.
 const EXIT_STATUS_PANICKED: i32 = 1;
 /// What a guard reports that is dropped after a loss. `leasehold lock` exits with the same code.
-pub(crate) const EXIT_STATUS_LOST: i32 = 76;
+const EXIT_STATUS_LOST: i32 = 76;
 
 /// A set of held locks, which are renewed until this value is released, dropped or lost.
 #[derive(Debug)]
@@ -114,11 +114,11 @@ impl GuardCore {
     }
 
     pub(crate) fn is_held(&self) -> bool {
-        self.grants.record_use().is_held(&self.inner.clock)
+        self.grants.is_held(&self.inner.clock)
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
-        self.grants.record_use().loss(&self.inner.clock)
+        self.grants.loss(&self.inner.clock)
     }
 
     pub(crate) fn time_remaining(&self) -> Duration {
@@ -239,10 +239,36 @@ impl GuardCore {
             drop(pending);
         });
     }
+
+    /// Signals the loss, and frees the locks only after their TTL.
+    ///
+    /// A runtime that shuts down drops a task in the middle of its scope, for example while it awaits `spawn_blocking`.
+    /// That thread goes on, so the drop is no release. If the client runs on the same runtime, the task below never
+    /// starts, and the lease expires. On another runtime, the client keeps renewing a session for its other locks, so
+    /// the task ends this grant when an expiry would. Until then, the lock counts as unreleased for a shutdown.
+    fn let_expire(&mut self) {
+        self.grants.mark_closed(&self.inner.clock);
+        drop(self.end_report());
+        self.stop_tracking();
+        let (inner, grants, namespace) = (self.inner.clone(), self.grants.clone(), std::mem::take(&mut self.namespace));
+        let (parent_lease, lease_handle) = (self.parent_lease(), self.parent_lease.clone());
+        self.inner.spawner.spawn(async move {
+            // Dropping the last reference to a session closes it.
+            let _lease_handle = lease_handle;
+            if with_timeout(grants.lease.ttl(), inner.stop_token.cancelled()).await.is_none() {
+                let unreleased = grants.releasable_grants();
+                inner.release_with_retries(&namespace, &unreleased, EXIT_STATUS_LOST, &parent_lease).await;
+            }
+            inner.task_locks.remove(&grants);
+        });
+    }
 }
 
 impl Drop for GuardCore {
     fn drop(&mut self) {
+        if !self.skip_release && is_shutting_down() {
+            return self.let_expire();
+        }
         // In this order, because a shutdown waits for the guards first, and then for the tracked tasks.
         self.spawn_release(false, Self::exit_status_on_drop);
         self.inner.task_locks.remove(&self.grants);

@@ -1,7 +1,6 @@
 //! The grants of one acquire: one or more locks, which can be lost together or individually.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -20,10 +19,8 @@ pub(crate) struct HeldGrants {
     /// The grants as returned by the cluster. Never empty.
     pub(crate) grants: Vec<GrantInfo>,
     pub(crate) slots: Slots,
-    /// The task that acquired the grants.
+    /// The task that acquired the grants, for the warning about a task that waits for its own lock.
     pub(crate) task: TaskId,
-    /// Whether another task has used the guard, or may be watching its cancellation token.
-    is_used_elsewhere: AtomicBool,
     /// Grants that were lost while the lease was still alive, in the order in which the losses were detected.
     losses: Mutex<Vec<(Token, Loss)>>,
     /// Cancelled when any of the grants, or the lease, is lost.
@@ -34,27 +31,7 @@ impl HeldGrants {
     pub(crate) fn new(lease: Arc<HeldLease>, grants: Vec<GrantInfo>) -> Self {
         assert!(!grants.is_empty(), "no grants given");
         let loss_token = lease.loss_token().child_token();
-        let (task, is_used_elsewhere) = (TaskId::current(), AtomicBool::new(false));
-        Self { lease, grants, slots: Slots::default(), task, is_used_elsewhere, losses: Mutex::default(), loss_token }
-    }
-
-    /// Records that the application is using the guard on the current task.
-    pub(crate) fn record_use(&self) -> &Self {
-        if TaskId::current() != self.task {
-            self.is_used_elsewhere.store(true, Ordering::Relaxed);
-        }
-        self
-    }
-
-    /// Returns a token for the application, which may pass it to any task.
-    pub(crate) fn cancellation_token(&self) -> CancellationToken {
-        self.is_used_elsewhere.store(true, Ordering::Relaxed);
-        self.loss_token.child_token()
-    }
-
-    /// Returns whether only the current task has acquired and used the guard.
-    pub(crate) fn belongs_to_current_task(&self) -> bool {
-        self.task == TaskId::current() && !self.is_used_elsewhere.load(Ordering::Relaxed)
+        Self { lease, grants, slots: Slots::default(), task: TaskId::current(), losses: Mutex::default(), loss_token }
     }
 
     pub(crate) fn with_slots(self, slots: Slots) -> Self {
@@ -111,6 +88,13 @@ impl HeldGrants {
         }
         drop(losses);
         self.loss_token.cancel();
+    }
+
+    /// Signals the work to stop, although the locks are still held. A lease that is already lost keeps that reason.
+    pub(crate) fn mark_closed(&self, clock: &Clock) {
+        if self.lease.is_held(clock) {
+            self.tokens().for_each(|token| self.mark_lost(token, Loss::Closed));
+        }
     }
 
     /// Returns the grants that may still need to be released. Excludes those that the cluster has reported as ended,

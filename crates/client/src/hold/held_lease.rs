@@ -150,10 +150,6 @@ impl HeldLease {
         self.state.lock().loss.clone()
     }
 
-    pub(crate) fn is_past_max_hold(&self) -> bool {
-        self.state.lock().loss.as_ref().is_some_and(Loss::is_max_hold)
-    }
-
     /// Returns whether the cluster has reported the end of the lease, in which case there is nothing to release.
     pub(crate) fn is_end_confirmed(&self) -> bool {
         self.state.lock().loss.as_ref().is_some_and(Loss::is_reported_by_cluster)

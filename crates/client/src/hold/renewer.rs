@@ -17,7 +17,7 @@ use crate::connection::backoff::jitter;
 use crate::connection::call::ceil_millis;
 use crate::connection::endpoints::Endpoints;
 use crate::error::is_access_denied;
-use crate::hold::held_lease::{HeldLease, LeaseKind};
+use crate::hold::held_lease::HeldLease;
 use crate::ids::LeaseId;
 use crate::loss::Loss;
 use crate::options::ClientOptions;
@@ -82,7 +82,7 @@ impl LeaseTable {
 }
 
 impl Renewer {
-    /// Spawns the renewer task. When `stop` is cancelled, the task exits and marks every lease as lost.
+    /// Spawns the renewer task. When `stop` is cancelled or the runtime shuts down, every lease is marked as lost.
     pub(crate) fn start(
         options: &ClientOptions,
         endpoints: Arc<Endpoints>,
@@ -92,7 +92,7 @@ impl Renewer {
         let (clock, options) = (options.clock.clone(), options.clone());
         let renewer =
             Arc::new(Self { clock, endpoints, options, table: Mutex::default(), table_changed: Notify::new() });
-        spawner.spawn(run_renewer(renewer.clone(), spawner.clone(), stop.clone()));
+        spawner.spawn(run_renewer(RunningRenewer(renewer.clone()), spawner.clone(), stop.clone()));
         renewer
     }
 
@@ -117,19 +117,6 @@ impl Renewer {
 
     pub(crate) fn unregister(&self, key: u64) {
         self.table.lock().remove(key);
-    }
-
-    /// Removes and returns all leases that are not sessions, and marks them as lost. The caller must close them.
-    pub(crate) fn take_own_leases(&self) -> Vec<Arc<HeldLease>> {
-        let mut table = self.table.lock();
-        let own = table.entries.iter().filter(|(_, entry)| entry.lease.kind == LeaseKind::OwnLease);
-        let own: Vec<_> = own.map(|(key, entry)| (*key, entry.lease.clone())).collect();
-        let remove_lease = |(key, lease): (u64, Arc<HeldLease>)| {
-            table.remove(key);
-            lease.mark_lost(Loss::Closed);
-            lease
-        };
-        own.into_iter().map(remove_lease).collect()
     }
 
     fn time_until_next_wakeup(&self) -> Option<Duration> {
@@ -243,7 +230,18 @@ impl Renewer {
     }
 }
 
-async fn run_renewer(renewer: Arc<Renewer>, spawner: Spawner, stop: CancellationToken) {
+/// Marks every lease as lost when the renewer task ends. A runtime that shuts down drops the task, but its blocking
+/// threads go on. Nothing else would signal them that their locks are about to expire.
+struct RunningRenewer(Arc<Renewer>);
+
+impl Drop for RunningRenewer {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+async fn run_renewer(owner: RunningRenewer, spawner: Spawner, stop: CancellationToken) {
+    let renewer = &owner.0;
     loop {
         let wakeup = async {
             match renewer.time_until_next_wakeup() {
@@ -252,7 +250,7 @@ async fn run_renewer(renewer: Arc<Renewer>, spawner: Spawner, stop: Cancellation
             }
         };
         tokio::select! {
-            () = stop.cancelled() => return renewer.close(),
+            () = stop.cancelled() => return,
             () = renewer.table_changed.notified() => {}
             () = wakeup => {}
         }

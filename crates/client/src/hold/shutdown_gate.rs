@@ -21,13 +21,18 @@ impl ShutdownGate {
     /// Runs `work`, or drops it and returns [`Error::Closed`] once shutdown begins. Before it completes, `work` must
     /// register any lease or session that it obtains, so that shutdown can release it.
     pub(crate) async fn run_unless_closed<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let _in_flight = CountGuard::increment(&self.calls_in_flight);
+        let _in_flight = self.enter();
         let result = tokio::select! {
             biased;
             () = self.close_token.cancelled() => return Err(Error::Closed),
             result = work => result,
         };
         if self.close_token.is_cancelled() { Err(Error::Closed) } else { result }
+    }
+
+    /// Makes a shutdown wait until the result is dropped. The caller must stop once the gate is closed.
+    pub(crate) fn enter(&self) -> CountGuard {
+        CountGuard::increment(&self.calls_in_flight)
     }
 
     pub(crate) fn is_closed(&self) -> bool {

@@ -65,12 +65,7 @@ impl TaskLocks {
     /// Marks all current and future guards as lost. Their leases are still renewed, so the locks stay held.
     pub(crate) fn close(&self, clock: &Clock) {
         self.is_closed.store(true, Ordering::Release);
-        for ((.., token), (_, grants)) in self.locks.lock().iter() {
-            // A guard whose lease is already lost keeps that reason.
-            if grants.lease.is_held(clock) {
-                grants.mark_lost(*token, Loss::Closed);
-            }
-        }
+        self.locks.lock().values().for_each(|(_, grants)| grants.mark_closed(clock));
     }
 
     /// Waits until no guard has a lock that may still be held. Requires `close`.
@@ -84,18 +79,11 @@ impl TaskLocks {
         }
     }
 
-    /// Returns the leases of the guards that other tasks may still be working under.
-    pub(crate) fn leases_in_use(&self) -> Vec<LeaseId> {
+    /// Returns the lease of each lock that has a guard and may still be held.
+    pub(crate) fn unreleased_leases(&self) -> Vec<LeaseId> {
         let locks = self.locks.lock();
-        let others = locks.values().map(|(_, grants)| grants).filter(|grants| !grants.belongs_to_current_task());
-        others.filter(|grants| !grants.releasable_grants().is_empty()).map(|grants| grants.lease.id.clone()).collect()
-    }
-
-    /// Returns the grants of each guard whose maximum hold has passed. They are not renewed, but may still be held.
-    pub(crate) fn past_max_hold(&self) -> Vec<Arc<HeldGrants>> {
-        let locks = self.locks.lock();
-        let guards = locks.iter().filter(|((.., token), (_, grants))| *token == grants.first_grant().token);
-        guards.map(|(_, (_, grants))| grants).filter(|grants| grants.lease.is_past_max_hold()).cloned().collect()
+        let held = locks.values().filter(|(_, grants)| !grants.releasable_grants().is_empty());
+        held.map(|(_, grants)| grants.lease.id.clone()).collect()
     }
 
     /// Returns the grants of the guard that has this token. Takes linear time.

@@ -86,14 +86,6 @@ async fn guard_that_is_dropped_for_a_shutdown_is_a_success() {
 }
 
 #[tokio::test]
-async fn shutdown_reports_a_maximum_hold_that_has_passed() {
-    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
-    cluster.disable_auto_replies();
-    let _guard = acquire(&mut cluster, &client, SHORT_HOLD).await;
-    assert_eq!(tokio::join!(client.shutdown(TIMEOUT), next_status(&mut cluster)), (true, 76));
-}
-
-#[tokio::test]
 async fn only_the_last_guard_of_a_reentrant_lock_counts() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let (lock, actor) = (client.reentrant("a"), client.new_actor());

@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use leasehold_client::{Client, Error, Guard, Loss, LossReason, Token, TryAcquire};
 use leasehold_proto::v1;
-use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 use tonic::Code;
 
@@ -169,23 +168,4 @@ async fn try_lock_waits_for_release_of_own_dropped_guard() {
     let (_, call) = cluster.next_acquire().await;
     call.reply_granted(8, 30_000, false).await;
     assert!(matches!(acquiring.await.unwrap().unwrap(), TryAcquire::Acquired(guard) if guard.token() == Token(8)));
-}
-
-#[tokio::test]
-async fn shutdown_closes_leases_of_own_lease_locks() {
-    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
-    let acquire = client.lock("a").own_lease().ttl(Duration::from_secs(3_600)).acquire();
-    let grant = async { cluster.next_acquire().await.1.reply_granted(7, 3_600_000, false).await };
-    let guard = tokio::join!(acquire, grant).0.unwrap();
-    cluster.disable_auto_replies();
-    let match_close = |operation: &Operation| match operation {
-        Operation::CloseLease(close) => Some(close.lease.clone()),
-        _ => None,
-    };
-    let confirm_close = async {
-        let (closed, call) = cluster.next_matching_call(match_close).await;
-        assert_eq!((&*closed, guard.is_held()), ("7", false), "the guard is invalidated first");
-        call.reply(Answer::CloseLease(v1::CloseLeaseResponse { closed: true, grants_ended: 1 })).await;
-    };
-    assert!(tokio::join!(client.shutdown(Duration::from_secs(20)), confirm_close).0, "all requests completed");
 }

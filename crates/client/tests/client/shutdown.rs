@@ -1,10 +1,12 @@
 //! Tests of client shutdown, as seen by the nodes.
 
+use std::future::pending;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use leasehold_client::{Error, Fake, LockInfoExt, Loss, LossReason};
+use leasehold_client::{Error, Fake, LockInfoExt, Loss, LossReason, Wait};
 use leasehold_proto::v1::operation::Operation;
+use tokio::runtime::Builder;
 
 use crate::support::FakeCluster;
 
@@ -80,15 +82,70 @@ async fn shutdown_releases_lock_only_after_its_guard_is_dropped() {
     }
 }
 
+/// The guard never leaves the task that shuts down, as with a worker that knows nothing of the lock.
 #[tokio::test(start_paused = true)]
-async fn shutdown_releases_guard_that_only_calling_task_has_used() {
-    for is_handed_off in [false, true] {
+async fn shutdown_leaves_lock_of_remaining_guard_to_expire() {
+    for has_own_lease in [false, true] {
         let fake = Fake::new();
         let (client, other) = (fake.client("a"), fake.client("b"));
-        let guard = client.lock("x").acquire().await.unwrap();
-        let _stop_signal = is_handed_off.then(|| guard.cancellation_token());
-        assert_eq!(client.shutdown(20 * SECOND).await, !is_handed_off);
-        assert_eq!(other.get("x").await.unwrap().is_held(), is_handed_off);
+        let lock = client.lock("kept");
+        let kept = if has_own_lease { lock.own_lease().acquire().await } else { lock.acquire().await }.unwrap();
+        let stopping = client.lock("dropped").acquire().await.unwrap();
+        let work = async move { stopping.lost().await };
+        assert_eq!(tokio::join!(client.shutdown(20 * SECOND), work), (false, Loss::Closed));
+        assert_eq!(kept.loss(), Some(Loss::Closed));
+        assert!(other.get("dropped").await.unwrap().is_free());
+        assert!(other.get("kept").await.unwrap().is_held());
+        assert!(other.lock("kept").acquire_timeout(60 * SECOND).await.unwrap().is_some(), "the lock should expire");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn shutdown_does_not_close_session_whose_id_was_passed_on() {
+    let fake = Fake::new();
+    let (client, other) = (fake.client("a"), fake.client("b"));
+    let session = client.session().open().await.unwrap();
+    client.raw(["x"]).session(session.id()).run(Wait::Try).await.unwrap();
+    assert!(client.shutdown(20 * SECOND).await);
+    assert!(other.get("x").await.unwrap().is_held());
+    assert!(other.lock("x").acquire_timeout(60 * SECOND).await.unwrap().is_some(), "the session should expire");
+}
+
+#[test]
+fn runtime_shutdown_signals_the_loss_to_blocking_work() {
+    for has_own_lease in [false, true] {
+        for is_guard_in_task in [false, true] {
+            let runtime = Builder::new_current_thread().enable_all().build().unwrap();
+            let (_fake, guard) = runtime.block_on(async {
+                let fake = Fake::new();
+                let lock = fake.client("a").lock("x");
+                let guard = if has_own_lease { lock.own_lease().acquire().await } else { lock.acquire().await };
+                (fake, guard.unwrap())
+            });
+            let (lost, mut guard) = (guard.cancellation_token(), Some(guard));
+            let moved = guard.take_if(|_| is_guard_in_task);
+            runtime.spawn(pending().map(|()| drop(moved)));
+            drop(runtime);
+            assert!(lost.is_cancelled(), "{has_own_lease} {is_guard_in_task}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn guard_dropped_by_shutdown_of_another_runtime_expires() {
+    for has_own_lease in [false, true] {
+        let fake = Fake::new();
+        let (client, other) = (fake.client("a"), fake.client("b"));
+        let lock = client.lock("x");
+        let guard = if has_own_lease { lock.own_lease().acquire().await } else { lock.acquire().await }.unwrap();
+        let (lost, neighbor) = (guard.cancellation_token(), client.lock("y").acquire().await.unwrap());
+        let runtime = Builder::new_current_thread().build().unwrap();
+        runtime.spawn(pending().map(|()| drop(guard)));
+        std::thread::spawn(move || drop(runtime)).join().unwrap();
+        assert!(other.lock("x").acquire_timeout(5 * SECOND).await.unwrap().is_none(), "{has_own_lease}");
+        assert!(lost.is_cancelled());
+        assert!(other.lock("x").acquire_timeout(60 * SECOND).await.unwrap().is_some(), "the lock should expire");
+        assert!(neighbor.is_held());
     }
 }
 
@@ -196,15 +253,15 @@ async fn shutdown_closes_session_that_is_still_opening() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn shutdown_releases_own_lock_whose_maximum_hold_has_passed() {
+async fn shutdown_does_not_release_lock_whose_maximum_hold_has_passed() {
     let fake = Fake::new();
     let client = fake.client("a");
     let request = client.lock("x").own_lease().ttl(600 * SECOND).max_hold(SECOND);
-    let raw = request.clone().acquire_raw(leasehold_client::Wait::Try).await;
+    let raw = request.clone().acquire_raw(Wait::Try).await;
     assert!(matches!(raw, Err(Error::Options { field: "max_hold", .. })), "{raw:?}");
     let guard = request.acquire().await.unwrap();
     assert!(guard.lost().await.is_max_hold());
     assert!(fake.client("b").get("x").await.unwrap().is_held());
-    assert!(client.shutdown(20 * SECOND).await);
-    assert!(!fake.client("b").get("x").await.unwrap().is_held());
+    assert!(!client.shutdown(20 * SECOND).await);
+    assert!(fake.client("b").get("x").await.unwrap().is_held());
 }

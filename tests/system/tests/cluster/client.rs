@@ -286,13 +286,13 @@ async fn shutdown_releases_locks_and_crash_lets_them_expire() -> Result<()> {
     let session = held[0].session().context("no default session")?;
     let waiting = tokio::spawn(anna.lock("a").acquire());
     wait_for_waiters(&other, "a", 1).await?;
-    ensure!(anna.shutdown(CLUSTER_TIMEOUT).await, "shutdown timed out");
-    ensure!(held.iter().all(|guard| guard.loss() == Some(Loss::Closed)), "{held:?}");
+    let work = async move { [held[0].lost().await, held[1].lost().await] };
+    let (is_complete, losses) = tokio::join!(anna.shutdown(CLUSTER_TIMEOUT), work);
+    ensure!(is_complete && losses == [Loss::Closed, Loss::Closed], "{is_complete} {losses:?}");
     ensure!(waiting.await?.is_err(), "shutdown should end the wait");
     for name in ["a", "b"] {
         let lock = other.get(name).await?;
         ensure!(lock.holders.is_empty() && lock.waiter_count == 0, "{lock:?}");
-        ensure!(lock.last_lost() == LossReason::LeaseClosed, "{lock:?}");
     }
     ensure!(other.get_session(session).await?.reason() == LossReason::LeaseClosed, "wrong end reason");
 

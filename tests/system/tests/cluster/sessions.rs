@@ -59,6 +59,7 @@ async fn session_and_its_locks_survive_leader_kills() -> Result<()> {
     ensure!(exclusive.is_held(), "lost: {:?}", exclusive.loss());
     let released = exclusive.release().await?;
     ensure!(released.released, "the lock was lost before its release");
+    drop((shared, permits, several));
     ensure!(client.shutdown(CLUSTER_TIMEOUT).await, "shutdown timed out");
     let other = connect_with_session_ttl(cluster.endpoints(), Duration::from_secs(5)).await?;
     for name in ["shared", "pool", "one", "two"] {

@@ -201,6 +201,7 @@ async fn acquire_in_session(
         return Err(Error::SessionLost { loss });
     }
     let shutdown_gate = &core.inner.shutdown_gate;
+    let _entered = shutdown_gate.enter();
     if shutdown_gate.is_closed() {
         return Err(Error::SessionLost { loss: Loss::Closed });
     }

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
 use leasehold_proto::v1;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
@@ -18,11 +17,7 @@ use crate::hold::held_lease::{HeldLease, LeaseKind, ParentLease};
 use crate::hold::inner::{ClientInner, RenewalOutcome};
 use crate::ids::{LeaseId, SessionId};
 use crate::loss::{Loss, reason_if_known};
-use crate::runtime::with_timeout;
 use crate::types::LeaseClosed;
-
-/// How long to wait for in-flight acquires to notice that the client is detaching from a session.
-const DETACH_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The parameters for opening a session.
 #[derive(Debug, Clone)]
@@ -148,7 +143,7 @@ impl SessionCore {
         }
         self.stop_and_mark_closed();
         // Closing the session releases these locks.
-        drop(self.tracker.take_live_grants());
+        self.tracker.untrack_all();
         let (result_tx, result_rx) = oneshot::channel();
         let (inner, id, parent_lease) = (self.inner.clone(), self.id, self.as_parent_lease());
         self.inner.spawner.spawn_tracked(async move {
@@ -162,27 +157,6 @@ impl SessionCore {
             let _ = result_tx.send(closed);
         });
         result_rx.await.unwrap_or(Err(Error::Closed))
-    }
-
-    /// Releases, in the background, the locks that this client holds under another client's session. Their guards are
-    /// marked as lost first.
-    pub(crate) fn detach(&self) {
-        self.stop_and_mark_closed();
-        let (inner, tracker, parent_lease) = (self.inner.clone(), self.tracker.clone(), self.as_parent_lease());
-        self.inner.spawner.spawn_tracked(async move {
-            let release_held = || async {
-                let held = tracker.take_live_grants();
-                let namespace = &tracker.namespace;
-                join_all(held.iter().map(|grants| inner.release_with_retries(namespace, grants, 0, &parent_lease)))
-                    .await;
-            };
-            // In-flight acquires are now being aborted, but one of them may already have been granted.
-            let release_late_grants = async {
-                with_timeout(DETACH_DRAIN_TIMEOUT, tracker.wait_until_idle()).await;
-                release_held().await;
-            };
-            join(release_held(), release_late_grants).await;
-        });
     }
 
     fn stop_and_mark_closed(&self) {

@@ -5,13 +5,11 @@ use std::sync::Arc;
 
 use leasehold_proto::v1::{EventType, LossReason, WatchEvent};
 use parking_lot::Mutex;
-use tokio::sync::Notify;
 
 use crate::hold::held_grants::HeldGrants;
 use crate::hold::held_lease::HeldLease;
 use crate::ids::Token;
 use crate::loss::Loss;
-use crate::mode::GrantInfo;
 
 /// The maximum number of entries in `early_losses`. If a grant arrives whose loss may have been evicted, the session is
 /// read from the cluster again.
@@ -23,8 +21,6 @@ pub(crate) struct GrantTracker {
     pub(crate) lease: Arc<HeldLease>,
     pub(crate) namespace: String,
     state: Mutex<TrackerState>,
-    /// Notified when no request is in flight.
-    idle_notify: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -43,7 +39,7 @@ struct TrackerState {
 
 impl GrantTracker {
     pub(crate) fn new(lease: Arc<HeldLease>, namespace: String) -> Self {
-        Self { lease, namespace, state: Mutex::default(), idle_notify: Notify::new() }
+        Self { lease, namespace, state: Mutex::default() }
     }
 
     /// Registers an in-flight request, until the returned guard is dropped.
@@ -91,25 +87,8 @@ impl GrantTracker {
         self.state.lock().live_grants.iter().map(|(token, grants)| (*token, grants.clone())).collect()
     }
 
-    /// Stops tracking all grants and returns them. The caller must release them.
-    pub(crate) fn take_live_grants(&self) -> Vec<Vec<GrantInfo>> {
-        let mut held: BTreeMap<Token, Vec<GrantInfo>> = BTreeMap::new();
-        for (token, grants) in std::mem::take(&mut self.state.lock().live_grants) {
-            let grant = grants.grants.iter().find(|grant| grant.token == token).cloned();
-            held.entry(grants.first_grant().token).or_default().extend(grant);
-        }
-        held.into_values().collect()
-    }
-
-    /// Waits until no request is in flight.
-    pub(crate) async fn wait_until_idle(&self) {
-        loop {
-            let notified = self.idle_notify.notified();
-            if self.state.lock().requests_in_flight == 0 {
-                return;
-            }
-            notified.await;
-        }
+    pub(crate) fn untrack_all(&self) {
+        self.state.lock().live_grants.clear();
     }
 
     /// Records that a read of the session did not include a grant. If the grant is being converted, that may be the
@@ -181,8 +160,6 @@ impl Drop for InFlightRequest {
         if state.requests_in_flight == 0 {
             state.early_losses.clear();
             state.max_evicted_token = None;
-            drop(state);
-            self.tracker.idle_notify.notify_waiters();
         }
     }
 }
@@ -196,7 +173,7 @@ mod tests {
     use super::*;
     use crate::clock::Clock;
     use crate::hold::held_lease::LeaseKind;
-    use crate::mode::LockMode;
+    use crate::mode::{GrantInfo, LockMode};
 
     fn new_tracker() -> (Arc<GrantTracker>, Clock) {
         let clock = Clock::system();
