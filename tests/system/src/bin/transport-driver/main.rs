@@ -1,6 +1,8 @@
 //! The Rust driver for the client suite. tests/clients/README.md describes its protocol.
 #![expect(clippy::print_stdout, reason = "the events go to standard output")]
 
+mod shutdown;
+
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -16,6 +18,8 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::sync::OnceCell;
 use tokio::task::{LocalSet, spawn_local};
+
+use crate::shutdown::Shutdown;
 
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -78,6 +82,7 @@ struct Driver {
     clients: HashMap<String, Rc<LazyClient>>,
     current: String,
     handles: HashMap<String, Rc<Handle>>,
+    shutdown: Rc<Shutdown>,
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -91,6 +96,7 @@ async fn main() -> Result<()> {
         while let Some(line) = lines.next_line().await? {
             driver.execute(&line)?;
         }
+        driver.shutdown.run_if_enabled().await;
         Ok(())
     };
     LocalSet::new().run_until(reading).await
@@ -114,7 +120,29 @@ impl Driver {
                     println!("{} closed", lazy.name);
                 });
             }
-            ["exit"] => std::process::exit(0),
+            ["orderly"] => self.shutdown.enable(self.clients[&self.current].clone())?,
+            ["exit"] => self.shutdown.exit(),
+            [verb @ ("lead" | "exit-hook"), name, lock] => {
+                let (shutdown, lock, has_hook) = (self.shutdown.clone(), decode(lock)?, verb == "exit-hook");
+                self.start(name, "cancelled", async move |client, handle| {
+                    shutdown.lead(&client, &handle.name, lock, has_hook).await
+                });
+            }
+            [verb @ ("spawn" | "delegate"), name, lock, ttl_ms, file] => {
+                let (shutdown, lock, file) = (self.shutdown.clone(), decode(lock)?, file.to_owned());
+                let (ttl, is_block) = (Duration::from_millis(ttl_ms.parse()?), verb == "delegate");
+                self.start(name, "cancelled", async move |client, handle| {
+                    let guard = client.locks([lock]).own_lease().ttl(ttl).acquire().await?;
+                    println!("{} held {}", handle.name, guard.grants()[0].token);
+                    if is_block {
+                        shutdown.delegate(&handle.name, guard, file).await;
+                    } else {
+                        shutdown.spawn(&handle.name, file);
+                        handle.guard.replace(Some(AnyGuard::Plain(guard)));
+                    }
+                    Ok(())
+                });
+            }
             [verb @ ("acquire" | "run"), name, locks, ttl_ms, wait, ref options @ ..] => {
                 let (request, is_work) = (Request::parse(locks, ttl_ms, wait, options)?, verb == "run");
                 self.start(name, "cancelled", async move |client, handle| handle.hold(client, request, is_work).await);
