@@ -44,7 +44,7 @@ use leasehold_cli_support::signals::{self, Signals};
 use leasehold_cli_support::user_file::{self, Access, StagedFile};
 use leasehold_platform::descriptors;
 use leasehold_platform::net::Dialer;
-use leasehold_reaper::descendants;
+use leasehold_reaper::descendants::Descendants;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -143,7 +143,8 @@ async fn run_command(args: ChaosArgs, load_config: LoadConfig) -> Result<Exit, F
         result = Box::pin(run_experiment(&args, &config, &interrupt)) => result,
         _ = handle_signals => Ok(Exit::Ok),
     };
-    descendants::kill_and_reap_all(None, signals::CLEANUP_TIMEOUT).await;
+    let _are_all_gone =
+        tokio::time::timeout(signals::CLEANUP_TIMEOUT, Descendants::new(None).kill_and_reap_all()).await;
     result.map(|exit| first_signal.map_or(exit, signals::terminate_with_signal))
 }
 

@@ -31,8 +31,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 const LINE_BYTES_MAX: usize = 1_000;
 /// How long to leave output unread once it exceeds its limit, so that endless output does not take the CPU.
 const OUTPUT_BACKOFF: Duration = Duration::from_millis(10);
-/// How long output is read after the reaper has exited. A daemon that it could not find keeps the pipe open.
-const OUTPUT_DRAIN_MAX: Duration = if os::CAN_ADOPT_ORPHANS { Duration::MAX } else { Duration::from_millis(200) };
+/// How long output is read after a reaper that cannot adopt orphans has exited. A daemon keeps the pipe open.
+const OUTPUT_DRAIN_MAX: Duration = Duration::from_millis(200);
 
 /// Fails unless `program` is an executable file, or the name of one on `PATH`.
 pub(super) fn ensure_executable(program: &OsStr) -> Result<(), Failure> {
@@ -122,7 +122,8 @@ impl Program {
         tokio::select! {
             () = &mut reading => supervise.await,
             result = &mut supervise => {
-                let _is_still_open = tokio::time::timeout(OUTPUT_DRAIN_MAX, reading).await;
+                let limit = if os::can_adopt_orphans() { Duration::MAX } else { OUTPUT_DRAIN_MAX };
+                let _is_still_open = tokio::time::timeout(limit, reading).await;
                 result
             }
         }

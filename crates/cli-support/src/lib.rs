@@ -13,4 +13,5 @@ pub mod output;
 pub mod output_queue;
 pub mod secret;
 pub mod signals;
+pub mod systemd;
 pub mod user_file;

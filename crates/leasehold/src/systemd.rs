@@ -1,36 +1,29 @@
 //! Reports the node's status to systemd through `sd_notify(3)`, for units with `Type=notify`.
 
-use std::io;
-use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use leasehold_cli_support::os::{NOTIFY_SOCKET_VARIABLE, notify_socket_address};
+use leasehold_cli_support::os::NOTIFY_SOCKET_VARIABLE;
+use leasehold_cli_support::systemd::{Notifier, watchdog_timeout};
 use leasehold_consensus::{Node, Readiness};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// The environment variable that systemd sets if its watchdog is enabled for this service.
-const WATCHDOG_VARIABLE: &str = "WATCHDOG_USEC";
 /// How often the node's readiness is polled. The watchdog timeout must be several times longer.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends notifications to systemd. Does nothing if `NOTIFY_SOCKET` is not set.
 pub(crate) struct SystemdNotifier {
-    socket: Option<(UnixDatagram, SocketAddr)>,
+    notifier: Option<Notifier>,
     has_watchdog: bool,
 }
 
 impl SystemdNotifier {
     pub(crate) fn from_env() -> Self {
-        let has_watchdog = std::env::var_os(WATCHDOG_VARIABLE).is_some();
-        let socket = notify_socket_address().and_then(|address| match address.and_then(open_socket) {
-            Ok(socket) => Some(socket),
-            Err(error) => {
-                warn!(%error, "cannot use {NOTIFY_SOCKET_VARIABLE}: systemd will not be notified that this node is running");
-                None
-            }
+        let notifier = Notifier::from_env().unwrap_or_else(|error| {
+            warn!(%error, "cannot use {NOTIFY_SOCKET_VARIABLE}: systemd will not be notified that this node is running");
+            None
         });
-        Self { socket, has_watchdog }
+        Self { notifier, has_watchdog: watchdog_timeout().is_some() }
     }
 
     /// Sends `READY=1`, then status changes and watchdog pings until `stop` is canceled.
@@ -38,7 +31,7 @@ impl SystemdNotifier {
     /// A node counts as started once it responds to its peers. It cannot wait for a leader, because an election needs
     /// other nodes, which the operator may start only after this one.
     pub(crate) async fn report_status(&self, node: &Node, stop: &CancellationToken) {
-        if self.socket.is_none() {
+        if self.notifier.is_none() {
             return;
         }
         let mut last_status: Option<String> = None;
@@ -75,13 +68,6 @@ impl SystemdNotifier {
 
     /// Returns whether the message was sent.
     fn notify(&self, message: &str) -> bool {
-        self.socket.as_ref().is_some_and(|(socket, to)| socket.send_to_addr(message.as_bytes(), to).is_ok())
+        self.notifier.as_ref().is_some_and(|notifier| notifier.notify(message))
     }
-}
-
-fn open_socket(address: SocketAddr) -> io::Result<(UnixDatagram, SocketAddr)> {
-    let socket = UnixDatagram::unbound()?;
-    // A stalled receiver must not block the node.
-    socket.set_nonblocking(true)?;
-    Ok((socket, address))
 }

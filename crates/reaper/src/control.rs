@@ -33,8 +33,6 @@ pub enum Instruction {
     Signal(Signal),
     /// Stops the command, unless the sender of the signal has already done so.
     Stop(StopRequest),
-    /// Reports that this signal from the terminal has killed the command.
-    Interrupted(Signal),
     /// Terminates all processes: SIGTERM now, and SIGKILL after this delay.
     Terminate(Duration),
 }
@@ -54,6 +52,8 @@ pub enum Report {
     Started(Pid),
     /// The command was stopped by this signal.
     Stopped(Signal),
+    /// Acknowledges an [`Instruction::Stop`], which resumes the command and so outdates every earlier `Stopped`.
+    StopReceived,
     /// The lease is about to expire, so the reaper is terminating all processes.
     LeaseExpiring,
     /// The command exited with this code.
@@ -69,7 +69,6 @@ impl fmt::Display for Instruction {
             Self::Signal(signal) => write!(f, "signal {}", signal.as_raw()),
             Self::Stop(StopRequest { signal, is_for_group: false }) => write!(f, "stop {}", signal.as_raw()),
             Self::Stop(StopRequest { signal, is_for_group: true }) => write!(f, "stop-group {}", signal.as_raw()),
-            Self::Interrupted(signal) => write!(f, "interrupted {}", signal.as_raw()),
             Self::Terminate(grace) => write!(f, "end {}", grace.as_millis()),
         }
     }
@@ -84,7 +83,6 @@ impl FromStr for Instruction {
             ("signal", Some(number)) => signal_from_number(number).map(Self::Signal),
             (word @ ("stop" | "stop-group"), Some(number)) => signal_from_number(number)
                 .map(|signal| Self::Stop(StopRequest { signal, is_for_group: word != "stop" })),
-            ("interrupted", Some(number)) => signal_from_number(number).map(Self::Interrupted),
             ("end", Some(number)) => Some(Self::Terminate(Duration::from_millis(number))),
             _ => None,
         };
@@ -97,6 +95,7 @@ impl fmt::Display for Report {
         match self {
             Self::Started(pid) => write!(f, "started {}", pid.as_raw_nonzero()),
             Self::Stopped(signal) => write!(f, "stopped {}", signal.as_raw()),
+            Self::StopReceived => f.write_str("stop-received"),
             Self::LeaseExpiring => f.write_str("expiring"),
             Self::Exited(code) => write!(f, "exited {code}"),
             Self::Killed(signal) => write!(f, "killed {}", signal.as_raw()),
@@ -111,6 +110,7 @@ impl FromStr for Report {
         let report = match split_message(line) {
             ("started", Some(number)) => i32::try_from(number).ok().and_then(Pid::from_raw).map(Self::Started),
             ("stopped", Some(number)) => signal_from_number(number).map(Self::Stopped),
+            ("stop-received", None) => Some(Self::StopReceived),
             ("expiring", None) => Some(Self::LeaseExpiring),
             ("exited", Some(number)) => u8::try_from(number).ok().map(Self::Exited),
             ("killed", Some(number)) => signal_from_number(number).map(Self::Killed),
@@ -268,7 +268,6 @@ mod tests {
             Instruction::Signal(Signal::HUP),
             Instruction::Stop(StopRequest { signal: Signal::TERM, is_for_group: false }),
             Instruction::Stop(StopRequest { signal: Signal::INT, is_for_group: true }),
-            Instruction::Interrupted(Signal::QUIT),
             Instruction::Terminate(Duration::from_millis(500)),
         ] {
             assert_eq!(instruction.to_string().parse::<Instruction>().unwrap(), instruction);
@@ -277,6 +276,7 @@ mod tests {
         for report in [
             Report::Started(pid),
             Report::Stopped(Signal::TTIN),
+            Report::StopReceived,
             Report::LeaseExpiring,
             Report::Exited(255),
             Report::Killed(Signal::INT),

@@ -1,9 +1,13 @@
-//! Finds and signals all descendants of this process, regardless of their session or process group.
+//! Finds, signals and reaps all descendants of this process, regardless of their session or process group.
 //!
-//! Where a process cannot adopt orphans, they are identified by their process group: either `command_group`, or one
-//! that a descendant leads. An orphan in any other group is missed.
+//! Whether any descendant is left never depends on a listing, which can fail or miss a process. A subreaper adopts
+//! every orphan, so it has a child for as long as it has a descendant, and `wait` reports that.
+//!
+//! Where a process cannot adopt orphans, they are identified by their process group: either the command's, or one that
+//! a descendant leads. An orphan in any other group is missed.
 
-use std::sync::OnceLock;
+use std::collections::HashSet;
+use std::io;
 use std::time::Duration;
 
 use leasehold_cli_support::os::{self, Process, ProcessEntry};
@@ -13,136 +17,156 @@ use rustix::process::{
 };
 use tokio::time::sleep;
 
-/// The initial delay between two rounds of SIGKILL.
-const KILL_BACKOFF_MIN: Duration = Duration::from_millis(2);
-const KILL_BACKOFF_MAX: Duration = Duration::from_millis(100);
+use crate::notices;
 
-/// The groups that descendants may have led when they got SIGTERM, which can end their parents. Unset on Linux.
-static TERMINATED_GROUPS: OnceLock<Vec<Pid>> = OnceLock::new();
+/// The number of SIGKILL rounds after which the remaining processes are reported. They take about 2 s.
+const KILL_ROUNDS_BEFORE_NOTICE: u64 = 11;
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
-fn known_groups(command_group: Option<Pid>) -> Vec<Pid> {
-    TERMINATED_GROUPS.get().into_iter().flatten().copied().chain(command_group).collect()
-}
-
-/// Returns the descendants of a process, parents before children. The list is empty if the process table cannot be
-/// read.
+/// Returns the descendants of a process, parents before children. The list is empty if they cannot be read.
 pub fn list(ancestor: Pid, command_group: Option<Pid>) -> Vec<Process> {
-    entries(ancestor, command_group).into_iter().map(|entry| entry.process).collect()
+    let entries = Descendants::new(command_group).entries(ancestor, usize::MAX);
+    entries.into_iter().flatten().map(|entry| entry.process).collect()
 }
 
-/// Like [`list`], but with the parent of each process.
-pub(crate) fn entries(ancestor: Pid, command_group: Option<Pid>) -> Vec<ProcessEntry> {
-    let mut found = Vec::new();
-    let mut rest = os::all_processes().unwrap_or_default();
-    let (mut parents, mut groups) = (vec![ancestor], known_groups(command_group));
-    loop {
-        let mut next: Vec<ProcessEntry> = rest.extract_if(.., |entry| parents.contains(&entry.parent)).collect();
-        if next.is_empty() {
-            next.extend(rest.extract_if(.., |entry| entry.group.is_some_and(|group| groups.contains(&group))));
-        }
-        if next.is_empty() {
-            return found;
-        }
-        parents = next.iter().map(|entry| entry.process.pid).collect();
-        groups.extend(&parents);
-        found.extend(next);
-    }
+/// The descendants of this process, which must have called [`os::become_subreaper`].
+#[derive(Debug)]
+pub struct Descendants {
+    /// The command's process group and, where orphans are not adopted, those that descendants may have led when they
+    /// got SIGTERM, which can end their parents. A group is removed once it is empty, because its id can be reused.
+    groups: Vec<Pid>,
 }
 
-/// Returns whether a known group has a member that is not a zombie, or `false` if this process would have adopted it.
-fn has_unadopted_orphans(command_group: Pid) -> bool {
-    let groups = known_groups(Some(command_group));
-    let is_member = |entry: &ProcessEntry| entry.group.is_some_and(|group| groups.contains(&group));
-    !os::CAN_ADOPT_ORPHANS
-        && groups.iter().any(|group| test_kill_process_group(*group) != Err(Errno::SRCH))
-        && os::all_processes().ok().is_none_or(|all| all.iter().any(is_member))
-}
-
-pub fn send_sigterm_to_all(command_group: Pid) {
-    let descendants = list(getpid(), Some(command_group));
-    if !os::CAN_ADOPT_ORPHANS {
-        TERMINATED_GROUPS.get_or_init(|| descendants.iter().map(|process| process.pid).collect());
-    }
-    descendants.into_iter().for_each(send_sigterm);
-}
-
-/// Sends SIGTERM, followed by SIGCONT so that a stopped process can handle it.
-pub(crate) fn send_sigterm(process: Process) {
-    for signal in [Signal::TERM, Signal::CONT] {
-        // Permission errors are reported later, when SIGKILL fails too.
-        let _ = process.send_signal(signal);
-    }
-}
-
-/// Sends SIGKILL to all current descendants. Returns the pids of those that could not be signaled.
-pub fn send_sigkill_to_all(command_group: Option<Pid>) -> Vec<Pid> {
-    // Where orphans are not adopted, stop the group before listing: killing it first would orphan its children.
-    let signal_group = |signal| {
-        if let Some(group) = command_group.filter(|_| !os::CAN_ADOPT_ORPHANS) {
-            let _is_empty = kill_process_group(group, signal);
-        }
-    };
-    signal_group(Signal::STOP);
-    let descendants = list(getpid(), command_group);
-    signal_group(Signal::KILL);
-    let failed_pid = |process: Process| process.send_signal(Signal::KILL).err().map(|_| process.pid);
-    descendants.into_iter().filter_map(failed_pid).collect()
-}
-
-pub enum ReapOutcome {
+pub(crate) enum ReapOutcome {
     /// This child has exited or stopped.
     ChildChanged(Pid, WaitStatus),
     /// Descendants exist, but no child has changed state.
     Unchanged,
-    /// No descendants remain, provided that this process has called [`os::become_subreaper`].
     NoDescendants,
 }
 
-/// Polls for one child that has exited or stopped, without blocking.
-pub fn reap(command_group: Option<Pid>) -> ReapOutcome {
-    match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
-        Ok(Some((pid, status))) => ReapOutcome::ChildChanged(pid, status),
-        Ok(None) | Err(Errno::INTR) => ReapOutcome::Unchanged,
-        Err(_) if command_group.is_some_and(has_unadopted_orphans) => ReapOutcome::Unchanged,
-        Err(_) => ReapOutcome::NoDescendants,
+impl Descendants {
+    pub fn new(command_group: Option<Pid>) -> Self {
+        Self { groups: Vec::from_iter(command_group) }
     }
-}
 
-/// Kills and reaps descendants until none is left or `time_limit` elapses. Returns whether none is left. The calling
-/// process must be a subreaper.
-pub async fn kill_and_reap_all(command_group: Option<Pid>, time_limit: Duration) -> bool {
-    let mut backoff = KillBackoff::default();
-    let killing = async {
+    /// Returns all descendants, parents before children.
+    pub(crate) fn all(&self) -> io::Result<Vec<Process>> {
+        Ok(self.entries(getpid(), usize::MAX)?.into_iter().map(|entry| entry.process).collect())
+    }
+
+    /// Returns the descendants whose parent is not a descendant: the children, and the orphans that were not adopted.
+    pub(crate) fn roots(&self) -> io::Result<Vec<Process>> {
+        let entries = self.entries(getpid(), 1)?;
+        let pids: HashSet<Pid> = entries.iter().map(|entry| entry.process.pid).collect();
+        Ok(entries.into_iter().filter(|entry| !pids.contains(&entry.parent)).map(|entry| entry.process).collect())
+    }
+
+    fn entries(&self, ancestor: Pid, depth_max: usize) -> io::Result<Vec<ProcessEntry>> {
+        let (mut found, mut rest) = (Vec::new(), os::process_table(ancestor, depth_max)?);
+        let (mut parents, mut groups) = (HashSet::from([ancestor]), HashSet::<Pid>::from_iter(self.groups.clone()));
         loop {
-            send_sigkill_to_all(command_group);
+            let mut next: Vec<ProcessEntry> = rest.extract_if(.., |entry| parents.contains(&entry.parent)).collect();
+            if next.is_empty() {
+                next.extend(rest.extract_if(.., |entry| entry.group.is_some_and(|group| groups.contains(&group))));
+            }
+            if next.is_empty() {
+                return Ok(found);
+            }
+            parents = next.iter().map(|entry| entry.process.pid).collect();
+            groups.extend(&parents);
+            found.extend(next);
+        }
+    }
+
+    /// Sends SIGTERM to all descendants, followed by SIGCONT so that a stopped process can handle it.
+    pub(crate) fn terminate_all(&mut self) {
+        let descendants = self.all();
+        if !os::can_adopt_orphans() {
+            self.groups.extend(descendants.iter().flatten().map(|process| process.pid));
+        }
+        self.signal_all(&descendants, Signal::TERM);
+        self.signal_all(&descendants, Signal::CONT);
+    }
+
+    /// Sends SIGKILL to all current descendants.
+    pub fn kill_all(&self) {
+        // Where orphans are not adopted, stop the groups before listing: killing them first would orphan their children.
+        let signal_groups = |signal| {
+            if !os::can_adopt_orphans() {
+                self.signal_groups(signal);
+            }
+        };
+        signal_groups(Signal::STOP);
+        let descendants = self.all();
+        signal_groups(Signal::KILL);
+        self.signal_all(&descendants, Signal::KILL);
+    }
+
+    /// Signals at least the command's process group if the listing has failed. A process that cannot be signaled stays
+    /// a descendant, and is reported later.
+    fn signal_all(&self, descendants: &io::Result<Vec<Process>>, signal: Signal) {
+        match descendants {
+            Ok(processes) => processes.iter().for_each(|process| _ = process.send_signal(signal)),
+            Err(_) => self.signal_groups(signal),
+        }
+    }
+
+    fn signal_groups(&self, signal: Signal) {
+        self.groups.iter().for_each(|group| _ = kill_process_group(*group, signal));
+    }
+
+    /// Polls for one child that has exited or stopped, without blocking.
+    pub(crate) fn reap(&mut self) -> ReapOutcome {
+        self.groups.retain(|group| test_kill_process_group(*group) != Err(Errno::SRCH));
+        match wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
+            Ok(Some((pid, status))) => ReapOutcome::ChildChanged(pid, status),
+            Err(Errno::CHILD) if !self.may_have_unadopted_orphans() => ReapOutcome::NoDescendants,
+            Ok(None) | Err(_) => ReapOutcome::Unchanged,
+        }
+    }
+
+    /// The listing is needed because a group also exists while it has only zombies.
+    fn may_have_unadopted_orphans(&self) -> bool {
+        !os::can_adopt_orphans() && !self.groups.is_empty() && !self.all().is_ok_and(|all| all.is_empty())
+    }
+
+    /// Kills and reaps descendants, and returns only once none is left. Reports those that survive.
+    pub async fn kill_and_reap_all(mut self) {
+        let mut backoff = Backoff::default();
+        for round in 1.. {
+            self.kill_all();
+            sleep(backoff.next_delay()).await;
             loop {
-                match reap(command_group) {
+                match self.reap() {
                     ReapOutcome::ChildChanged(..) => {}
                     ReapOutcome::Unchanged => break,
                     ReapOutcome::NoDescendants => return,
                 }
             }
-            sleep(backoff.next_delay()).await;
+            if round == KILL_ROUNDS_BEFORE_NOTICE {
+                notices::report_survivors(self.all());
+            }
         }
-    };
-    tokio::time::timeout(time_limit, killing).await.is_ok()
-}
-
-/// Exponential backoff between rounds of SIGKILL. The delay starts short to catch newly forked processes, and grows for
-/// processes that do not die.
-#[derive(Debug)]
-pub struct KillBackoff(Duration);
-
-impl Default for KillBackoff {
-    fn default() -> Self {
-        Self(KILL_BACKOFF_MIN)
     }
 }
 
-impl KillBackoff {
-    pub fn next_delay(&mut self) -> Duration {
+/// Exponential backoff between two listings. The delay starts short to catch new processes, and grows so that a long
+/// wait costs almost no CPU.
+#[derive(Debug)]
+pub(crate) struct Backoff(Duration);
+
+impl Default for Backoff {
+    fn default() -> Self {
+        Self(BACKOFF_MIN)
+    }
+}
+
+impl Backoff {
+    pub(crate) fn next_delay(&mut self) -> Duration {
         let delay = self.0;
-        self.0 = (self.0 * 2).min(KILL_BACKOFF_MAX);
+        self.0 = (self.0 * 2).min(BACKOFF_MAX);
         delay
     }
 }

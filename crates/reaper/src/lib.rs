@@ -7,17 +7,19 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
-use std::process::{ExitCode, ExitStatus};
+use std::os::unix::process::CommandExt;
+use std::pin::pin;
+use std::process::ExitCode;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use leasehold_cli_support::exit::{Exit, Failure, report_result};
 use leasehold_cli_support::os;
 use leasehold_cli_support::output::print_notice;
 use leasehold_cli_support::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NamedSignal};
-use rustix::process::{Pid, Signal, WaitStatus, getppid, kill_process_group};
+use rustix::process::{Pid, Signal, getppid};
 use rustix::stdio::{dup2_stdin, dup2_stdout};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::sleep;
@@ -25,37 +27,27 @@ use tokio::time::sleep;
 pub mod control;
 pub mod descendants;
 pub mod foreground;
+mod job;
 mod launch;
 mod margins;
 mod notices;
 mod release;
 mod stop;
-mod stop_matcher;
 mod witness;
 
-use control::{Instruction, MessageSender, Report};
-use descendants::{KillBackoff, ReapOutcome};
+use control::Report;
+use job::RunningJob;
 pub use launch::{LaunchArgs, run as launch};
 pub use margins::SignalMargins;
-use notices::{report_leftover_processes, report_stopping_processes};
-use release::release_locks;
-use stop::Stops;
+use release::{keep_renewing, release_locks};
+use stop::{Event, StopMachine};
 use witness::Witness;
 
 /// Set by `startup.c`, only within this process, if SIGPIPE was ignored at startup.
 const SIGPIPE_VARIABLE: &str = "LEASEHOLD_IGNORES_SIGPIPE";
-/// The delay between the command's exit and SIGTERM to the processes that it left behind. The last process of a
-/// pipeline may still be writing its output.
-const LEFTOVER_TERM_DELAY: Duration = Duration::from_millis(200);
-/// The delay between SIGTERM and SIGKILL for leftover processes.
-const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(1);
-/// How long processes may outlive a stopped command before the reaper reports that it is waiting for them.
-const STOP_NOTICE_DELAY: Duration = Duration::from_secs(2);
 /// The maximum length of a single sleep. Timers do not advance while the machine is suspended, but leases do expire, so
 /// the deadline is rechecked at least this often.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The number of SIGKILL rounds after which processes that cannot be killed are reported.
-const KILL_ROUNDS_BEFORE_WARNING: u32 = 20;
 
 /// Arguments of the hidden verb `reaper`. Only `leasehold lock` and `leasehold chaos` use it.
 #[derive(Debug, clap::Args)]
@@ -178,31 +170,39 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
             return Ok(Exit::Ok);
         }
     };
-    let stops = Stops::new(command_pid, args.witness.then(Witness::start).flatten());
-    reports.send(&Report::Started(command_pid));
+    let mut job = RunningJob::new(command_pid, args.witness.then(Witness::start).flatten(), reports);
     let margins =
         SignalMargins { sigterm: Duration::from_millis(args.term_ms), sigkill: Duration::from_millis(args.kill_ms) };
-    let deadline = control::moment_from_nanos(args.until);
-    let phase = Phase::Running;
-    let mut reaper = Reaper { command_pid, has_command_exited: false, stops, deadline, margins, phase, clock, reports };
+    let mut machine = StopMachine::new(clock.now(), control::moment_from_nanos(args.until), margins);
     // Tracked separately from `getppid`: a dying parent closes its pipes first, and under load `getppid` can still
     // return its pid after all descendants have been killed.
     let mut is_control_pipe_closed = false;
-    while reaper.reap_children() {
-        reaper.check_deadlines();
+    let mut renewing = pin!(keep_renewing(&connection));
+    let mut received = None;
+    while let Some(mut events) = job.observe() {
+        // Read every pending instruction, or a reaper that was starved of CPU would act on an outdated deadline.
+        while !is_control_pipe_closed && let Some(next) = received.take().or_else(|| instructions.next().now_or_never())
+        {
+            is_control_pipe_closed = next.is_none();
+            events.extend(next.map(Event::Instruction));
+        }
+        let has_wrapper_died = is_control_pipe_closed || getppid() != parent;
+        events.extend(has_wrapper_died.then_some(Event::WrapperDied));
+        for event in events {
+            machine.on_event(event, clock.now(), &job).into_iter().for_each(|action| job.perform(action));
+        }
+        machine.on_time(clock.now(), &job).into_iter().for_each(|action| job.perform(action));
+        // tokio rounds timers up to whole milliseconds, but a zero timer would not wait at all.
+        let delay = machine.next_delay(clock.now()).clamp(Duration::from_millis(1), POLL_INTERVAL);
         tokio::select! {
-            order = instructions.next(), if !reaper.is_killing() => match order {
-                Some(order) => reaper.handle_instruction(order),
-                None => {
-                    is_control_pipe_closed = true;
-                    reaper.kill();
-                }
-            },
-            _ = child_signals.recv(), if reaper.needs_sigchld() => if getppid() != parent { reaper.kill() },
-            () = sleep(reaper.next_poll_delay()) => {}
+            biased;
+            next = instructions.next(), if !is_control_pipe_closed => received = Some(next),
+            _ = child_signals.recv() => {}
+            () = sleep(delay) => {}
+            never = &mut renewing, if has_wrapper_died => match never {},
         }
     }
-    if is_control_pipe_closed || getppid() != parent {
+    if is_control_pipe_closed || received == Some(None) || getppid() != parent {
         release_locks(&connection).await;
     }
     Ok(Exit::Ok)
@@ -231,172 +231,4 @@ fn report_exec_failure(program: &OsStr, error: &std::io::Error) -> u8 {
     let advice = if is_shell_line { ". To run a shell command line, use: sh -c 'LINE'" } else { "" };
     print_notice(&format!("leasehold: cannot run {}: {error}{advice}", program.display()));
     if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }
-}
-
-struct Reaper {
-    /// The command's pid, which is also its process group id.
-    command_pid: Pid,
-    has_command_exited: bool,
-    stops: Stops,
-    deadline: Moment,
-    margins: SignalMargins,
-    phase: Phase,
-    clock: Clock,
-    reports: MessageSender,
-}
-
-enum Phase {
-    Running,
-    /// The command has exited. Any leftover processes receive SIGTERM at this time.
-    Draining(Moment),
-    /// A stop has ended the command, and the remaining processes take as long as they need. They are reported at this
-    /// time.
-    Stopping(Option<Moment>),
-    /// All processes have been sent SIGTERM, and receive SIGKILL at this time.
-    Terminating(Moment),
-    Killing {
-        backoff: KillBackoff,
-        rounds_done: u32,
-    },
-}
-
-impl Reaper {
-    /// Handles all pending state changes of children. Returns whether any descendant remains.
-    fn reap_children(&mut self) -> bool {
-        loop {
-            match descendants::reap(Some(self.command_pid)) {
-                ReapOutcome::ChildChanged(pid, status) if pid == self.command_pid => self.handle_command_status(status),
-                ReapOutcome::ChildChanged(pid, status) if !status.stopped() => self.stops.on_child_exited(pid),
-                ReapOutcome::ChildChanged(..) => {}
-                ReapOutcome::Unchanged => return true,
-                ReapOutcome::NoDescendants => return false,
-            }
-        }
-    }
-
-    fn handle_command_status(&mut self, status: WaitStatus) {
-        if let Some(signal) = status.stopping_signal() {
-            if let Some(signal) = Signal::from_named_raw(signal) {
-                self.reports.send(&Report::Stopped(signal));
-            }
-            return;
-        }
-        self.has_command_exited = true;
-        let signal = status.terminating_signal().and_then(Signal::from_named_raw);
-        self.stops.on_command_exited(signal);
-        self.reports.send(&signal.map_or_else(|| Report::Exited(exit_code(status)), Report::Killed));
-        if matches!(self.phase, Phase::Running) {
-            self.phase = Phase::Draining(self.clock.now().after(LEFTOVER_TERM_DELAY));
-        }
-    }
-
-    fn handle_instruction(&mut self, instruction: Instruction) {
-        match instruction {
-            Instruction::Deadline(deadline) => {
-                self.deadline = deadline;
-                self.stops.on_wrapper_alive(self.clock.now());
-            }
-            // The pid cannot be reused until the command has been reaped.
-            Instruction::Signal(signal) if !self.has_command_exited => {
-                // This fails harmlessly if the group no longer exists.
-                let _ = kill_process_group(self.command_pid, signal);
-            }
-            Instruction::Signal(_) => {}
-            Instruction::Stop(request) => self.stops.on_request(request, self.clock.now()),
-            Instruction::Interrupted(signal) => self.stops.on_interrupted(signal),
-            Instruction::Terminate(grace) => self.terminate(grace),
-        }
-    }
-
-    /// Sends SIGTERM now and schedules SIGKILL after `grace`, unless termination has already begun.
-    fn terminate(&mut self, grace: Duration) {
-        if matches!(self.phase, Phase::Running | Phase::Draining(_) | Phase::Stopping(_)) {
-            self.phase = Phase::Terminating(self.clock.now().after(grace));
-            self.stops.stop_witness();
-            descendants::send_sigterm_to_all(self.command_pid);
-        }
-    }
-
-    fn kill(&mut self) {
-        if !self.is_killing() {
-            self.phase = Phase::Killing { backoff: KillBackoff::default(), rounds_done: 0 };
-            self.stops.stop_witness();
-        }
-    }
-
-    fn is_killing(&self) -> bool {
-        matches!(self.phase, Phase::Killing { .. })
-    }
-
-    /// The fallbacks poll instead while they read the process table in every round, because each read causes a SIGCHLD.
-    fn needs_sigchld(&self) -> bool {
-        os::CAN_ADOPT_ORPHANS || !(self.has_command_exited || self.is_killing())
-    }
-
-    fn check_deadlines(&mut self) {
-        let now = self.clock.now();
-        let left = self.deadline.since(now);
-        self.stops.poll(now);
-        if matches!(self.phase, Phase::Draining(at) if now >= at) && self.stops.has_ended_command() {
-            self.phase = Phase::Stopping(Some(now.after(STOP_NOTICE_DELAY)));
-        }
-        match &mut self.phase {
-            Phase::Running | Phase::Draining(_) | Phase::Stopping(_) if left <= self.margins.sigterm => {
-                self.reports.send(&Report::LeaseExpiring);
-                self.terminate(self.margins.sigterm);
-            }
-            // If the stop has reached the command directly, the command can exit before the stop is reported.
-            Phase::Draining(at) if now >= *at && !self.stops.is_undecided() => {
-                report_leftover_processes(self.stops.processes());
-                self.terminate(LEFTOVER_KILL_DELAY);
-            }
-            Phase::Stopping(report_at) => {
-                if report_at.take_if(|at| now >= *at).is_some() {
-                    report_stopping_processes(self.stops.processes());
-                }
-                // The undecided stop may have reached the orphans.
-                if !self.stops.is_undecided() {
-                    self.stops.signal_orphans();
-                }
-            }
-            Phase::Terminating(at) if now >= *at => self.kill(),
-            _ => {}
-        }
-        if left <= self.margins.sigkill {
-            self.kill();
-        }
-        if let Phase::Killing { rounds_done, .. } = &mut self.phase {
-            if os::CAN_ADOPT_ORPHANS && !self.has_command_exited {
-                // Kill at least the command's process group, in case the process table cannot be read.
-                let _ = kill_process_group(self.command_pid, Signal::KILL);
-            }
-            let unkillable = descendants::send_sigkill_to_all(Some(self.command_pid));
-            *rounds_done += 1;
-            if *rounds_done == KILL_ROUNDS_BEFORE_WARNING && !unkillable.is_empty() {
-                let pids: Vec<String> = unkillable.iter().map(|pid| pid.as_raw_nonzero().to_string()).collect();
-                let pids = pids.join(", ");
-                print_notice(&format!("leasehold: processes {pids} are still running: no permission to kill them"));
-            }
-        }
-    }
-
-    fn next_poll_delay(&mut self) -> Duration {
-        let now = self.clock.now();
-        let left = self.deadline.since(now);
-        let delay = match &mut self.phase {
-            Phase::Draining(at) if now < *at => at.since(now).min(left.saturating_sub(self.margins.sigterm)),
-            Phase::Running | Phase::Draining(_) | Phase::Stopping(_) => left.saturating_sub(self.margins.sigterm),
-            Phase::Terminating(at) => at.since(now).min(left.saturating_sub(self.margins.sigkill)),
-            Phase::Killing { backoff, .. } => backoff.next_delay(),
-        };
-        // tokio rounds timers up to whole milliseconds, but a zero timer would not wait at all.
-        delay.clamp(Duration::from_millis(1), POLL_INTERVAL)
-    }
-}
-
-/// Converts a wait status to the exit code that a shell would report.
-fn exit_code(status: WaitStatus) -> u8 {
-    let status = ExitStatus::from_raw(status.as_raw());
-    let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
-    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(255)
 }

@@ -1,12 +1,15 @@
 //! Reports the processes that outlive the command.
 
+use std::io;
+
 use leasehold_cli_support::os::Process;
 use leasehold_cli_support::output::{print_notice, sanitize};
+use rustix::process::test_kill_process;
 
 const REPORTED_PROCESSES_MAX: usize = 5;
 
 /// Shows why a service that a script started in the background is being stopped.
-pub(crate) fn report_leftover_processes(processes: impl Iterator<Item = Process>) {
+pub(crate) fn report_leftover_processes(processes: io::Result<Vec<Process>>) {
     if let Some(names) = format_names(processes) {
         print_notice(&format!(
             "leasehold: the command exited and left processes behind: {names}. Stopping them, because none may outlive \
@@ -16,19 +19,33 @@ pub(crate) fn report_leftover_processes(processes: impl Iterator<Item = Process>
 }
 
 /// Shows why `leasehold lock` has not exited after a stop.
-pub(crate) fn report_stopping_processes(processes: impl Iterator<Item = Process>) {
+pub(crate) fn report_stopping_processes(processes: io::Result<Vec<Process>>) {
     if let Some(names) = format_names(processes) {
         print_notice(&format!("leasehold: the command has stopped; keeping the lock until these exit: {names}"));
     }
 }
 
-fn format_names(mut processes: impl Iterator<Item = Process>) -> Option<String> {
-    let display_name =
-        |process: Process| format!("{} ({})", sanitize(process.name().trim_end()), process.pid.as_raw_nonzero());
-    let mut names: Vec<String> = processes.by_ref().take(REPORTED_PROCESSES_MAX).map(display_name).collect();
-    match processes.count() {
-        0 => {}
-        more => names.push(format!("{more} more")),
+/// Shows why `leasehold lock` has not exited after SIGKILL.
+pub(crate) fn report_survivors(processes: io::Result<Vec<Process>>) {
+    let is_denied = processes.iter().flatten().any(|process| test_kill_process(process.pid).is_err());
+    let remedy = if is_denied { "There is no permission to kill them: end them as root" } else { "End them yourself" };
+    if let Some(names) = format_names(processes) {
+        print_notice(&format!(
+            "leasehold: processes are still running after SIGKILL: {names}. No lock is released until they exit. {remedy}"
+        ));
+    }
+}
+
+/// Returns `None` only if there is known to be no process.
+fn format_names(processes: io::Result<Vec<Process>>) -> Option<String> {
+    let processes = match processes {
+        Ok(processes) => processes,
+        Err(error) => return Some(format!("processes that cannot be listed ({error})")),
+    };
+    let display_name = |process: &Process| format!("{} ({})", sanitize(&process.name()), process.pid.as_raw_nonzero());
+    let mut names: Vec<String> = processes.iter().take(REPORTED_PROCESSES_MAX).map(display_name).collect();
+    if processes.len() > names.len() {
+        names.push(format!("{} more", processes.len() - names.len()));
     }
     (!names.is_empty()).then(|| names.join(", "))
 }

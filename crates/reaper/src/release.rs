@@ -1,11 +1,32 @@
-//! Releases the locks after `leasehold lock` has been killed, for example by `kill -9` or the OOM killer. Otherwise
-//! they would stay held until the lease expires, even though the command is gone.
+//! Takes over the locks after `leasehold lock` has been killed, for example by `kill -9` or the OOM killer. Otherwise
+//! they would stay held until the lease expires, whether the job ends long before that or cannot be killed at all.
+
+use std::convert::Infallible;
+use std::time::Duration;
 
 use leasehold_cli_support::connection::ConnectionSettings;
 use leasehold_cli_support::output::print_notice;
 use leasehold_cli_support::signals::exit_code;
 use leasehold_client::{Client, ClientOptions, Error, Token};
 use rustix::process::Signal;
+
+const RECONNECT_DELAY: Duration = Duration::from_millis(250);
+
+/// Renews the session in the command's environment until the future is dropped.
+pub(super) async fn keep_renewing(connection: &[u8]) -> Infallible {
+    let connection = serde_json::from_slice::<Option<ConnectionSettings>>(connection).ok().flatten();
+    let Some((connection, session)) = connection.zip(variable("LEASEHOLD_LEASE").parse().ok()) else {
+        return std::future::pending().await;
+    };
+    let attach = async || connect(connection.client_options()).await?.attach_session(session).await;
+    let _session = loop {
+        match attach().await {
+            Err(Error::Unavailable { .. }) => tokio::time::sleep(RECONNECT_DELAY).await,
+            attached => break attached,
+        }
+    };
+    std::future::pending().await
+}
 
 /// Releases the locks listed in the command's environment. Call this only after the command and all its descendants
 /// have exited. `connection` is a serialized `Option` of [`ConnectionSettings`].
@@ -24,9 +45,16 @@ pub(super) async fn release_locks(connection: &[u8]) {
     }
 }
 
+fn variable(name: &str) -> String {
+    std::env::var(name).unwrap_or_default()
+}
+
+async fn connect(options: ClientOptions) -> Result<Client, Error> {
+    Client::connect(ClientOptions { namespace: variable("LEASEHOLD_NAMESPACE"), ..options }).await
+}
+
 async fn connect_and_release(options: ClientOptions) -> Result<(), Error> {
-    let variable = |name| std::env::var(name).unwrap_or_default();
-    let client = Client::connect(ClientOptions { namespace: variable("LEASEHOLD_NAMESPACE"), ..options }).await?;
+    let client = connect(options).await?;
     // A lock whose grant has already ended is reported in the response, not as an error.
     let locks = parse_held_locks(&variable("LEASEHOLD_TOKENS"));
     client.release_with_exit_status(&locks, exit_code(Signal::KILL).into()).await.map(drop)

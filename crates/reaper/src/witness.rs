@@ -28,8 +28,8 @@ pub(crate) struct Witness(Child);
 
 impl Witness {
     pub(crate) fn start() -> Option<Self> {
-        // Without access to a process's signals, a witness is useless.
-        os::pending_signals(rustix::process::getpid())?;
+        // A witness needs access to a process's signals, and is stopped when the last other child has been reaped.
+        os::ignored_signals(rustix::process::getpid()).filter(|_| os::can_adopt_orphans())?;
         PROGRAMS.iter().find_map(|program| {
             let mut cat = Command::new(program);
             cat.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).current_dir("/");

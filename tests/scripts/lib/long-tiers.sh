@@ -27,7 +27,8 @@ run_fallback_tests() {
   # Without this build, the tests of `chaos` would build a binary that lacks the feature.
   build --features leasehold/posix-fallbacks --bin leasehold &&
     run_tests --features leasehold/posix-fallbacks --test cli --test tools -- chaos:: demo:: dev_ lock:: \
-      lock_descendants:: lock_killed:: lock_stop:: lock_terminal:: lock_transparency:: --skip each_group_is_attacked
+      lock_descendants:: lock_killed:: lock_stop:: lock_survivors:: lock_terminal:: lock_transparency:: \
+      --skip each_group_is_attacked
 }
 
 run_java_tests() {

@@ -26,8 +26,8 @@ async fn cpu_seconds_at(pid: u32, schedule: &Schedule, moment: Moment) -> Option
     while schedule.clock.now() < moment && !schedule.is_stopped() {
         sleep_until(&schedule.clock, moment.min(schedule.clock.now().after(POLL_INTERVAL))).await;
     }
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    parse_cpu_seconds(&stat, TICKS_PER_SECOND)
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    parse_cpu_seconds(&String::from_utf8_lossy(&stat), TICKS_PER_SECOND)
 }
 
 /// Parses the sum of user and system time from the contents of `/proc/PID/stat`.

@@ -18,8 +18,8 @@ mod system;
 pub(crate) use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 use system::abstract_address;
 pub use system::{
-    CAN_ADOPT_ORPHANS, Process, all_processes, become_subreaper, connection_owner, current_exe, die_with_parent,
-    exec_ignoring_sigpipe, ignored_signals, offer_pipes, parent_of, pending_signals, receive_pipes,
+    Process, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,
+    exec_ignoring_sigpipe, ignored_signals, offer_pipes, parent_of, pending_signals, process_table, receive_pipes,
     set_parent_death_signal, shares_control_group, start_notify_relay,
 };
 
@@ -27,10 +27,11 @@ pub use system::{
 pub const NOTIFY_SOCKET_VARIABLE: &str = "NOTIFY_SOCKET";
 
 /// A row of the process table.
+#[derive(Debug, Clone, Copy)]
 pub struct ProcessEntry {
     pub process: Process,
     pub parent: Pid,
-    /// The process group, if it is needed to find orphans (see [`CAN_ADOPT_ORPHANS`]).
+    /// The process group, if it is needed to find orphans (see [`can_adopt_orphans`]).
     pub group: Option<Pid>,
 }
 

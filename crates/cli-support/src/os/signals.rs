@@ -4,7 +4,7 @@ pub(crate) use system::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump,
 
 #[cfg(all(target_os = "linux", not(feature = "posix-fallbacks")))]
 mod system {
-    use rustix::process::{DumpableBehavior, Signal, set_dumpable_behavior};
+    use rustix::process::{DumpableBehavior, Signal, getpid, set_dumpable_behavior};
 
     /// Whether a process can listen on a port to which another has bound a socket, if both set `SO_REUSEADDR`.
     pub(crate) const CAN_SHARE_PORTS: bool = true;
@@ -17,9 +17,7 @@ mod system {
 
     /// Returns the bit mask of the signals that this process ignores, or 0 if it cannot be read.
     pub(crate) fn ignored_signal_mask() -> u64 {
-        let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-        let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-        mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok()).unwrap_or(0)
+        crate::os::ignored_signals(getpid()).unwrap_or_default().0
     }
 }
 

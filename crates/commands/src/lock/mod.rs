@@ -4,12 +4,11 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use leasehold_cli_support::args::{ClientArgs, parse_duration};
+use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::os;
 use leasehold_cli_support::os::NOTIFY_SOCKET_VARIABLE;
 use leasehold_cli_support::output::{self, print_notice, sanitize};
 use leasehold_cli_support::signals::{self, CLEANUP_TIMEOUT, Signals};
-use leasehold_cli_support::{broken_pipe, connectivity};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, Error, LockSetBuilder, LockSpec, MultiGuard, SessionId, TryAcquire, Wait};
 use rustix::process::{Signal, kill_current_process_group};
@@ -22,10 +21,11 @@ use crate::args::{HolderArgs, LockRequestArgs, SignalArgs};
 
 mod environment;
 mod renewal_warning;
-mod start_timeout;
+mod standby;
 mod supervise;
 mod terminal;
 
+use standby::Standby;
 use supervise::{CommandOutcome, HeldLocks, supervise};
 
 /// The maximum length of a single sleep. Timers do not advance while the machine is suspended, so a long sleep could
@@ -140,19 +140,14 @@ pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
     if let Some(owner) = &job.holder.owner {
         options.owner.clone_from(owner);
     }
-    let is_verbose = !job.is_quiet;
-    let client = tokio::select! {
-        client = connectivity::connect_with_options(options, &job.client.connection) => client?,
-        signal = wait_for_cancellation(&mut signals, is_verbose) => return Ok(signals::terminate_with_signal(signal)),
+    let mut standby = Standby::new(&job.description, !job.is_quiet);
+    let connecting = connectivity::connect_with_options(options, &job.client.connection);
+    let client = match standby.wait_for_cluster(connecting, &mut signals).await {
+        Ok(client) => client?,
+        Err(signal) => return Ok(signals::terminate_with_signal(signal)),
     };
-    let exit = tokio::select! {
-        taken = acquire_unless_nested(&client, &mut job) => Ok(taken),
-        never = start_timeout::keep_extending() => match never {},
-        // Dropping the future cancels the request.
-        signal = wait_for_cancellation(&mut signals, is_verbose) => Err(signal),
-    };
-    let exit = match exit {
-        Ok(Ok(Some(guard))) => run_and_release(&job, guard, &mut signals).await,
+    let exit = match standby.wait_for_locks(Box::pin(acquire_unless_nested(&client, &mut job)), &mut signals).await {
+        Ok(Ok(Some(guard))) => run_and_release(&job, guard, &standby, &mut signals).await,
         Ok(Ok(None)) => Ok(Ok(job.conflict_exit)),
         Ok(Err(failure)) => Err(failure),
         Err(signal) => Ok(Err(signal)),
@@ -163,15 +158,6 @@ pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
     client.settle(CLEANUP_TIMEOUT).await;
     client.shutdown(deadline.since(Clock::system().now())).await;
     Ok(exit?.unwrap_or_else(signals::terminate_with_signal))
-}
-
-/// Returns the signal that cancels the wait for the locks. Returns SIGPIPE if this process has printed a waiting
-/// message and the reader of stderr has exited. Stdout is not monitored, because it belongs to the command.
-async fn wait_for_cancellation(signals: &mut Signals, is_verbose: bool) -> Signal {
-    tokio::select! {
-        signal = signals.next() => signal,
-        () = broken_pipe::wait_for_broken_pipe(false, is_verbose) => Signal::PIPE,
-    }
 }
 
 /// Acquires the locks, after checking that an enclosing `leasehold lock` does not hold them. Returns `None` if they are
@@ -268,18 +254,20 @@ async fn send_acquire<L>(
 async fn run_and_release(
     job: &LockJob,
     mut guard: MultiGuard,
+    standby: &Standby,
     signals: &mut Signals,
 ) -> Result<Result<Exit, Signal>, Failure> {
     // Every return releases the locks with the status that was set last.
     guard.set_exit_status(Exit::Internal.code().into());
     let hold_deadline = Clock::system().now().after(job.at_least);
     let mut environment = environment::command_env(&guard, &job.client);
-    environment.0.extend(os::start_notify_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
+    environment.0.extend(standby.start_relay().map(|socket| (NOTIFY_SOCKET_VARIABLE, Some(socket))));
     let connection = job.client.connection.settings();
     let held_locks = HeldLocks { description: &job.description, guard: &guard, ttl: job.ttl, max_hold: job.max_hold };
     let outcome = tokio::select! {
         biased;
         outcome = supervise(&job.command, &environment, &connection, &held_locks, signals, job.signals) => outcome?,
+        never = standby.cover_startup() => match never {},
         never = renewal_warning::warn_on_stalled_renewal(&held_locks) => match never {},
     };
     guard.set_exit_status(Exit::LockLost.code().into());

@@ -13,7 +13,8 @@ use leasehold_cli_support::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report, StopRequest};
-use leasehold_reaper::{ReaperArgs, SignalMargins, descendants, detach_stdio};
+use leasehold_reaper::descendants::Descendants;
+use leasehold_reaper::{ReaperArgs, SignalMargins, detach_stdio};
 use rustix::process::{Pid, Signal};
 use tokio::process::Child;
 use tokio::time::{MissedTickBehavior, interval};
@@ -28,8 +29,6 @@ use crate::lock_format::loss_reason_text;
 const LOCK_LOST_KILL_DELAY: Duration = Duration::from_millis(500);
 /// How often the lease deadline is sent to the reaper. A short TTL shortens the interval.
 const DEADLINE_UPDATE_INTERVAL: Duration = Duration::from_millis(100);
-/// How long this process tries to kill the descendants itself if the reaper has failed to.
-const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) struct HeldLocks<'a> {
     /// Names the locks in messages.
@@ -51,7 +50,7 @@ pub(super) enum CommandOutcome {
     LockLost(String),
 }
 
-/// Runs the command to completion. None of its descendants remain afterwards.
+/// Runs the command, and returns only once none of its processes is left, however long that takes.
 pub(super) async fn supervise(
     command: &[OsString],
     environment: &Environment,
@@ -76,6 +75,8 @@ pub(super) async fn supervise(
             // Poll for a loss before the deadline ticker. A lost lease has no time left, so the ticker would report an
             // expiry instead of the real reason.
             biased;
+            // A signal precedes the reports, which could otherwise suspend this process before it has seen `kill %1`.
+            signal = signals.next() => supervisor.handle_termination_signal(signal),
             report = reports.next() => match report {
                 Some(report) => {
                     // The first report shows that the reaper has opened its pipe ends. Close our copies of them, so
@@ -87,7 +88,6 @@ pub(super) async fn supervise(
             },
             // Until the first report, this process holds the write end too, so the reaper's exit does not cause an EOF.
             _ = reaper.wait(), if reaper_pipes.is_some() => break,
-            signal = signals.next() => supervisor.handle_termination_signal(signal),
             signal = forwarded_signals.next() => supervisor.handle_forwarded_signal(signal),
             loss = held_locks.guard.lost(), if !supervisor.is_lock_lost => supervisor.handle_loss(&loss),
             _ = deadline_ticker.tick() => supervisor.update_deadline(),
@@ -132,8 +132,12 @@ struct Supervisor<'a> {
     received_signals: Vec<Signal>,
     /// Whether this process received a termination signal other than SIGHUP.
     is_stop_requested: bool,
-    /// Set once a lock is lost or about to be lost.
+    /// The number of [`Instruction::Stop`] that the reaper has not acknowledged.
+    stops_in_flight: usize,
+    /// Why the command is being terminated: a lock is lost or about to be lost, or the maximum hold has passed.
     loss_reason: Option<String>,
+    /// Set once a lock is lost or about to be lost. The deadline then no longer advances.
+    is_deadline_final: bool,
     /// Whether a lock has actually been lost.
     is_lock_lost: bool,
     /// Whether the reaper was still running well after it should have sent SIGKILL to the command. This suggests that
@@ -161,7 +165,9 @@ impl<'a> Supervisor<'a> {
             was_interrupted: false,
             received_signals: Vec::new(),
             is_stop_requested: false,
+            stops_in_flight: 0,
             loss_reason: None,
+            is_deadline_final: false,
             is_lock_lost: false,
             is_reaper_overdue: false,
         }
@@ -200,6 +206,7 @@ impl<'a> Supervisor<'a> {
                 }
             }
             Report::Stopped(stop_signal) => self.handle_command_stopped(stop_signal),
+            Report::StopReceived => self.stops_in_flight = self.stops_in_flight.saturating_sub(1),
             Report::LeaseExpiring => self.handle_lease_expiring(),
             Report::Exited(code) => {
                 self.exit_code = Some(code);
@@ -210,17 +217,14 @@ impl<'a> Supervisor<'a> {
                 self.killed_by = Some(signal);
                 let has_terminal = self.terminal.as_ref().is_some_and(Terminal::is_held_by_command);
                 self.was_interrupted = has_terminal && [Signal::INT, Signal::QUIT].contains(&signal);
-                if self.was_interrupted && !self.received_signals.contains(&signal) {
-                    self.to_reaper.send(&Instruction::Interrupted(signal));
-                }
                 self.reclaim_terminal();
             }
         }
     }
 
     fn handle_command_stopped(&mut self, stop_signal: Signal) {
-        if self.is_reaper_overdue {
-            // The fallbacks stop the command just before they kill it.
+        // The fallbacks stop the command just before they kill it. A stop resumes it.
+        if self.is_reaper_overdue || self.stops_in_flight > 0 {
             return;
         }
         let (Some(terminal), Some(group)) = (&mut self.terminal, self.process_group) else { return };
@@ -242,6 +246,7 @@ impl<'a> Supervisor<'a> {
         self.record_signal(signal);
         // Programs such as Celery and Terraform stop their children in order, which needs them alive.
         let is_for_group = signal != Signal::TERM || self.signal_args.signal_group;
+        self.stops_in_flight += 1;
         self.to_reaper.send(&Instruction::Stop(StopRequest { signal, is_for_group }));
     }
 
@@ -259,23 +264,23 @@ impl<'a> Supervisor<'a> {
 
     fn update_deadline(&mut self) {
         let now = self.clock.now();
-        if self.loss_reason.is_none() {
+        if !self.is_deadline_final {
             self.deadline = now.after(self.held_locks.guard.deadline_left());
             self.to_reaper.send(&Instruction::Deadline(self.deadline));
             self.check_max_hold(now);
         }
         if self.deadline.since(now) <= self.margins.sigkill / 2 {
             self.is_reaper_overdue = true;
-            descendants::send_sigkill_to_all(self.process_group);
+            Descendants::new(self.process_group).kill_all();
             self.handle_lease_expiring();
         }
     }
 
     /// The lease is not in danger, so the command gets as long to stop as when the lease is about to expire. The
-    /// deadline no longer advances, which also ends the wait for a process that cannot be killed.
+    /// lease is still renewed, so a process that cannot be killed keeps the lock.
     fn check_max_hold(&mut self, now: Moment) {
         let passed = self.held_locks.max_hold.filter(|max_hold| now.since(self.started_at) >= *max_hold);
-        if let Some(max_hold) = passed {
+        if let Some(max_hold) = passed.filter(|_| self.loss_reason.is_none()) {
             let SignalMargins { sigterm, sigkill } = self.margins;
             self.to_reaper.send(&Instruction::Terminate(sigterm.saturating_sub(sigkill)));
             self.record_loss(format!("its maximum hold of {} has passed", format_duration(max_hold)));
@@ -284,7 +289,7 @@ impl<'a> Supervisor<'a> {
 
     fn handle_loss(&mut self, loss: &Loss) {
         self.is_lock_lost = true;
-        if matches!(loss, Loss::Expired) && self.loss_reason.is_some() {
+        if std::mem::replace(&mut self.is_deadline_final, true) && matches!(loss, Loss::Expired) {
             // The expiry was anticipated and has already been reported.
             return;
         }
@@ -303,6 +308,7 @@ impl<'a> Supervisor<'a> {
     }
 
     fn handle_lease_expiring(&mut self) {
+        self.is_deadline_final = true;
         if self.loss_reason.is_none() {
             self.record_loss("its lease cannot be renewed in time".to_owned());
         }
@@ -324,7 +330,7 @@ impl<'a> Supervisor<'a> {
     async fn finish(mut self, mut reaper: Child) -> Result<CommandOutcome, Failure> {
         let status = reaper.wait().await;
         if self.is_reaper_overdue || !status.as_ref().is_ok_and(std::process::ExitStatus::success) {
-            descendants::kill_and_reap_all(self.process_group, KILL_TIMEOUT).await;
+            Descendants::new(self.process_group).kill_and_reap_all().await;
         }
         self.reclaim_terminal();
         let reached_wrapper = self.killed_by.is_some_and(|signal| self.received_signals.contains(&signal));

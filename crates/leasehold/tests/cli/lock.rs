@@ -198,7 +198,7 @@ fn stdin_is_passed_through_unbuffered() {
 fn consul_4439_signal_while_waiting_cancels_request() {
     let cluster = Cluster::start();
     let (token, _) = cluster.acquire("a");
-    for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143), (Signal::HUP, 129)] {
+    for (signal, code) in [(Signal::INT, 130), (Signal::TERM, 143), (Signal::QUIT, 131)] {
         let process = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "echo", "ran"]));
         eventually("the queue", || cluster.waiter_count("a") == 1);
         process.signal(signal);

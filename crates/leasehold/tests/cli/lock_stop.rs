@@ -191,11 +191,24 @@ fn maximum_hold_still_ends_a_stopping_job() {
     assert_eq!((job.wrapper.wait().code, is_alive(job.pid)), (76, false));
 }
 
-/// A reload is no stop, so what the command leaves behind later is killed.
+/// A reload, a dump or a cancelled query is no stop, so what the command leaves behind later is killed.
 #[test]
-fn leftover_is_killed_after_a_sighup_that_the_command_has_survived() {
-    let script = r#"trap "" TERM HUP; sleep 600 & trap "exit 3" HUP; echo ready $!; wait"#;
-    let job = Job::start(&format!("lock a -- sh -c '{script}'"));
-    job.wrapper.signal(Signal::HUP);
-    assert_eq!((job.wrapper.wait().code, is_alive(job.pid)), (3, false));
+fn leftover_is_killed_after_a_signal_that_has_not_ended_the_command() {
+    let helper = "trap : TERM HUP INT QUIT; echo ready $$; while :; do sleep 0.02; done";
+    for signal in [Signal::HUP, Signal::INT, Signal::QUIT] {
+        // A shell would start its background job with SIGINT and SIGQUIT ignored.
+        let script = r#"ulimit -c 0; trap "exit 3" HUP INT QUIT; env --default-signal sh -c "$0" & wait"#;
+        let job = Job::start(&format!("lock a -- sh -c '{script}' '{helper}'"));
+        job.wrapper.signal(signal);
+        assert_eq!((job.wrapper.wait().code, is_alive(job.pid)), (3, false), "{signal:?}");
+    }
+}
+
+/// Shells and the JVM report a signal in their exit code, after their own cleanup.
+#[test]
+fn sigint_is_a_stop_if_the_command_exits_with_130() {
+    let mut job = Job::start(r#"lock a -- sh -c 'trap "exit 130" INT; sh -c "$JOB" & wait'"#);
+    job.wrapper.signal(Signal::INT);
+    job.wrapper.read_line_containing(WAITING_NOTICE);
+    assert_eq!(job.finish(), (1, 130));
 }

@@ -160,6 +160,34 @@ fn ctrl_z_stops_job_and_fg_resumes_it() {
     assert_eq!(cluster.holder_count("a"), 0);
 }
 
+/// The shell resumes the job in the background, where its next read of the terminal suspends it again.
+#[test]
+fn kill_ends_a_suspended_job() {
+    let cluster = Cluster::start();
+    let mut terminal = open_terminal(&cluster);
+    for signal in ["TERM", "HUP"] {
+        terminal.type_keys("leasehold lock a --ttl 1h -- sh -c 'echo ask-$((1 + 1)); exec cat'\n");
+        terminal.expect("ask-2");
+        terminal.type_keys("\x1a");
+        terminal.expect("Stopped");
+        terminal.type_keys(&format!("kill -{signal} %%; kill -CONT %%\n"));
+        eventually("the release", || cluster.holder_count("a") == 0);
+        assert_shell_has_terminal(&mut terminal);
+    }
+}
+
+#[test]
+fn sighup_ends_a_waiter_that_has_a_terminal() {
+    let cluster = Cluster::start();
+    cluster.acquire("a");
+    let mut terminal = open_terminal(&cluster);
+    terminal.type_keys("leasehold lock a -- true &\n");
+    eventually("the queue", || cluster.waiter_count("a") == 1);
+    terminal.type_keys("kill -HUP $!; wait $!; echo code-$?\n");
+    terminal.expect("code-129");
+    assert_eq!(cluster.waiter_count("a"), 0);
+}
+
 /// A stopped job cannot renew its lease.
 #[test]
 fn stopped_job_is_killed_as_lease_runs_out_and_fg_exits_76() {

@@ -26,6 +26,7 @@ mod lock_descendants;
 mod lock_killed;
 mod lock_modes;
 mod lock_stop;
+mod lock_survivors;
 mod lock_terminal;
 #[cfg(target_os = "linux")]
 mod lock_transparency;

@@ -5,14 +5,14 @@ use std::mem::MaybeUninit;
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::{Child, Command, Stdio};
 
 use rustix::cmsg_space;
 use rustix::net::sockopt::set_socket_passcred;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::support::{BackgroundProcess, Cluster, TIMEOUT, leasehold};
+use crate::support::{BackgroundProcess, Cluster, TIMEOUT, eventually, leasehold};
 
 /// The receiving end of the notification socket, and the node that sends to it.
 struct FakeSystemd {
@@ -101,27 +101,71 @@ fn lock_relays_systemd_notifications_from_main_process() {
     set_socket_passcred(&socket, true).unwrap();
     let mut service = cluster.command(["lock", "a", "--", env!("CARGO_BIN_EXE_leasehold"), "dev"]);
     let service = BackgroundProcess::start(service.env("NOTIFY_SOCKET", &path));
-    // On a slow machine, extensions of the start timeout come first.
+    // On a slow machine, the wrapper's own messages come first.
     let mut messages = std::iter::repeat_with(|| receive_with_sender(&socket));
-    let (text, sender) = messages.find(|(text, _)| !text.starts_with("EXTEND_TIMEOUT_USEC=")).unwrap();
+    let (text, sender) =
+        messages.find(|(text, _)| !text.contains("STATUS=standby") && !text.contains("STATUS=holding")).unwrap();
     assert!(text.starts_with("READY=1\n"), "{text}");
     assert_eq!(sender, Some(service.pid()));
     service.signal(Signal::TERM);
     assert_eq!(service.wait().code, 0);
 }
 
+/// A standby under `setsid`, and so without a terminal, as under systemd.
+struct Standby {
+    socket: UnixDatagram,
+    process: BackgroundProcess,
+    _dir: tempfile::TempDir,
+}
+
+impl Standby {
+    fn start(cluster: &Cluster, arguments: &[&str]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("notify");
+        let socket = UnixDatagram::bind(&path).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+        let mut command = Command::new("setsid");
+        command.arg(env!("CARGO_BIN_EXE_leasehold")).args(arguments).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
+        let process = BackgroundProcess::start(command.env("NOTIFY_SOCKET", &path).env("WATCHDOG_USEC", "400000"));
+        Self { socket, process, _dir: dir }
+    }
+
+    /// Reads messages until one starts with `text`.
+    fn expect(&self, text: &str) {
+        eventually(text, || receive_with_sender(&self.socket).0.starts_with(text));
+    }
+}
+
 #[test]
-fn lock_extends_start_timeout_while_it_waits() {
+fn standby_is_ready_pings_the_watchdog_and_survives_a_reload() {
     let cluster = Cluster::start();
-    cluster.run(["acquire", "a", "--try", "--ttl", "1h"]).expect_success();
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("notify");
-    let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-    let standby = BackgroundProcess::start(cluster.command(["lock", "a", "--", "true"]).env("NOTIFY_SOCKET", &path));
-    assert_eq!(receive_with_sender(&socket).0, "EXTEND_TIMEOUT_USEC=100000000");
-    standby.signal(Signal::TERM);
-    assert_eq!(standby.wait().code, 143);
+    for (verb, awaited) in [("lock", "a"), ("elect", "the leadership of a")] {
+        let (token, _) = cluster.acquire("a");
+        let standby = Standby::start(&cluster, &[verb, "a", "--", "sleep", "1000"]);
+        standby.expect(&format!("READY=1\nSTATUS=standby: waiting for {awaited}"));
+        standby.expect("WATCHDOG=1");
+        standby.process.signal(Signal::HUP);
+        standby.expect("RELOADING=1\nMONOTONIC_USEC=");
+        standby.expect(&format!("READY=1\nSTATUS=standby: waiting for {awaited}"));
+        cluster.run(["release", "a", &token]).expect_success();
+        standby.expect(&format!("STATUS=holding {awaited}"));
+        // The command has not reported its start, so the pings go on.
+        (0..3).for_each(|_| standby.expect("WATCHDOG=1"));
+        standby.process.signal(Signal::TERM);
+        assert_eq!(standby.process.wait().code, 143, "{verb}");
+    }
+}
+
+#[test]
+fn standby_is_ready_while_it_waits_for_the_cluster() {
+    let cluster = Cluster::start();
+    cluster.signal_all(Signal::STOP);
+    let standby = Standby::start(&cluster, &["lock", "a", "--timeout", "1h", "--", "true"]);
+    standby.expect("READY=1\nSTATUS=standby: waiting for the cluster");
+    standby.process.signal(Signal::HUP);
+    standby.expect("RELOADING=1");
+    cluster.signal_all(Signal::CONT);
+    assert_eq!(standby.process.wait().code, 0);
 }
 
 /// Returns the next message, and its sender's pid if the socket has `SO_PASSCRED`.

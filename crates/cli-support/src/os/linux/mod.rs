@@ -7,6 +7,7 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
 use std::os::unix::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use nix::unistd::execvpe;
 use rustix::param::linux_execfn;
@@ -20,17 +21,21 @@ mod sockets;
 
 pub use notify::start_relay as start_notify_relay;
 pub use pipe_transfer::{offer_pipes, receive_pipes};
-pub use processes::{Process, all_processes, ignored_signals, parent_of, pending_signals, shares_control_group};
+pub use processes::{Process, ignored_signals, parent_of, pending_signals, process_table, shares_control_group};
 pub use sockets::connection_owner;
 
-/// Whether [`become_subreaper`] has an effect.
-pub const CAN_ADOPT_ORPHANS: bool = true;
+static CAN_ADOPT_ORPHANS: AtomicBool = AtomicBool::new(true);
 /// Refers to the running executable, even if the file on disk has been replaced.
 const PROC_SELF_EXE: &str = "/proc/self/exe";
 
 /// Makes this process the parent of its orphaned descendants. Some containers do not permit this.
 pub fn become_subreaper() {
-    let _best_effort = set_child_subreaper(Some(getpid()));
+    CAN_ADOPT_ORPHANS.store(set_child_subreaper(Some(getpid())).is_ok(), Ordering::Relaxed);
+}
+
+/// Returns false if [`become_subreaper`] has failed.
+pub fn can_adopt_orphans() -> bool {
+    CAN_ADOPT_ORPHANS.load(Ordering::Relaxed)
 }
 
 /// Requests `signal` for when the thread that spawned this process exits. The setting survives `exec`, except into a

@@ -21,14 +21,14 @@ const MESSAGE_BYTES_MAX: usize = 4_096;
 const MAINPID_PREFIX: &[u8] = b"MAINPID";
 
 /// Starts the relay and returns the command's value for `NOTIFY_SOCKET`. Returns `None` if there is no systemd socket
-/// or the relay cannot start.
-pub fn start_relay() -> Option<String> {
+/// or the relay cannot start. `on_message` is called with each message that is relayed.
+pub fn start_relay(on_message: impl Fn(&[u8]) + Send + 'static) -> Option<String> {
     let systemd_address = notify_socket_address()?;
     // If this fails, the command inherits systemd's own address.
-    systemd_address.and_then(|systemd_address| spawn_relay(&systemd_address)).ok()
+    systemd_address.and_then(|systemd_address| spawn_relay(&systemd_address, on_message)).ok()
 }
 
-fn spawn_relay(systemd_address: &SocketAddr) -> io::Result<String> {
+fn spawn_relay(systemd_address: &SocketAddr, on_message: impl Fn(&[u8]) + Send + 'static) -> io::Result<String> {
     let systemd_socket = UnixDatagram::unbound()?;
     systemd_socket.connect_addr(systemd_address)?;
     let (name, address) = fd_passing::new_abstract_address("notify")?;
@@ -41,6 +41,7 @@ fn spawn_relay(systemd_address: &SocketAddr) -> io::Result<String> {
                 continue;
             }
             let text = strip_mainpid(&message[..received.length]);
+            on_message(&text);
             let descriptors: Vec<_> = received.descriptors.iter().map(|descriptor| descriptor.as_fd()).collect();
             // Ignore errors: systemd may have exited or may reject the message, and `sd_notify` has no replies anyway.
             let _sent = fd_passing::send(&systemd_socket, &text, &descriptors);

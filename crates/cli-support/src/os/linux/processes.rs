@@ -1,120 +1,180 @@
-//! Reads the process table from `/proc`.
+//! Reads processes from `/proc`.
+//!
+//! Only `stat` is read for a command's processes. Linux cuts a process name at 15 bytes, even inside a character, and
+//! procfs fails to parse a `status` file that is not UTF-8.
 
-use std::{fs, io};
+use std::collections::HashSet;
+use std::io;
 
+use procfs::process::{Process as ProcessDir, Stat};
+use procfs::{ProcError, ProcResult};
 use rustix::io::Errno;
-use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
+use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open, pidfd_send_signal};
 
+use super::can_adopt_orphans;
 use crate::os::{ProcessEntry, SignalMask};
 
+/// The most walks of a tree in one listing. A job that keeps forking could otherwise prolong it for ever.
+const WALKS_MAX: usize = 3;
+
 /// A process, identified by pid and start time so that a reused pid does not compare equal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Process {
     pub pid: Pid,
-    /// The start time, in clock ticks since boot.
-    start_time: u64,
+    /// The start time, in clock ticks since boot. It is unknown if `hidepid` hides another user's process.
+    start_time: Option<u64>,
 }
 
-/// Returns all processes on the machine that have a parent.
-pub fn all_processes() -> io::Result<Vec<ProcessEntry>> {
-    let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    Ok(pids.filter_map(Pid::from_raw).filter_map(read_stat).collect())
+/// Returns a part of the process table that includes the descendants of `ancestor`, down to `depth_max` generations.
+/// Its cost depends only on their number, except in sandboxes and kernels that lack subreapers or `children` files.
+pub fn process_table(ancestor: Pid, depth_max: usize) -> io::Result<Vec<ProcessEntry>> {
+    let myself = ProcessDir::myself().map_err(io::Error::other)?;
+    if myself.pid != getpid().as_raw_pid() {
+        return Err(io::Error::other("/proc belongs to another PID namespace"));
+    }
+    let lacks_children =
+        matches!(myself.task_main_thread().and_then(|task| task.children()), Err(ProcError::NotFound(_)));
+    let table = if lacks_children || !can_adopt_orphans() { all_processes() } else { walk_tree(ancestor, depth_max) };
+    table.map_err(io::Error::other)
 }
 
-fn read_stat(pid: Pid) -> Option<ProcessEntry> {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).ok()?;
-    let (parent, start_time) = parse_stat(&stat)?;
-    Some(ProcessEntry { process: Process { pid, start_time }, parent, group: None })
+/// A process whose parent exits during the walk moves up to `ancestor`, whose children have been read already. That is
+/// common, because a stop ends a shell just as its job is listed. So the walk is repeated for any new children.
+fn walk_tree(ancestor: Pid, depth_max: usize) -> ProcResult<Vec<ProcessEntry>> {
+    let (mut table, mut seen) = (Vec::new(), HashSet::new());
+    for _ in 0..WALKS_MAX {
+        let count_before = table.len();
+        let mut pending = vec![(ancestor, children(ancestor)?, 1)];
+        while let Some((parent, pids, depth)) = pending.pop() {
+            for pid in pids.into_iter().filter(|pid| seen.insert(*pid)) {
+                let stat = read_stat(pid);
+                let process = Process { pid, start_time: stat.as_ref().map(|stat| stat.starttime) };
+                table.push(ProcessEntry { process, parent, group: None });
+                if depth < depth_max {
+                    // Children that cannot be read now are adopted, and so listed, once this process has exited.
+                    pending.push((pid, children(pid).unwrap_or_default(), depth + 1));
+                }
+            }
+        }
+        if table.len() == count_before {
+            break;
+        }
+    }
+    Ok(table)
+}
+
+/// Linux lists a child under the thread that has started it.
+fn children(pid: Pid) -> ProcResult<Vec<Pid>> {
+    let mut children = Vec::new();
+    for task in ProcessDir::new(pid.as_raw_pid())?.tasks()? {
+        match task?.children() {
+            Ok(pids) => children.extend(pids.into_iter().filter_map(|pid| Pid::from_raw(pid.cast_signed()))),
+            Err(ProcError::NotFound(_)) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(children)
+}
+
+/// Returns all processes on the machine that have a parent, except zombies.
+fn all_processes() -> ProcResult<Vec<ProcessEntry>> {
+    let entry = |stat: Stat| {
+        let process = Process { pid: Pid::from_raw(stat.pid)?, start_time: Some(stat.starttime) };
+        let group = Pid::from_raw(stat.pgrp).filter(|_| !can_adopt_orphans());
+        (stat.state != 'Z').then_some(ProcessEntry { process, parent: Pid::from_raw(stat.ppid)?, group })
+    };
+    Ok(procfs::process::all_processes()?.filter_map(|process| entry(process.ok()?.stat().ok()?)).collect())
+}
+
+fn read_stat(pid: Pid) -> Option<Stat> {
+    ProcessDir::new(pid.as_raw_pid()).and_then(|process| process.stat()).ok()
 }
 
 /// Returns the parent of a process, or `None` for the init process or if `/proc` is unavailable.
 pub fn parent_of(pid: Pid) -> Option<Pid> {
-    read_stat(pid).map(|entry| entry.parent)
+    Pid::from_raw(read_stat(pid)?.ppid)
 }
 
-/// Returns the signals that a process has received, but has blocked or not yet handled.
+/// Returns the signals that a process has received, but has blocked or not yet handled. Its name must be UTF-8.
 pub fn pending_signals(pid: Pid) -> Option<SignalMask> {
-    read_signal_mask(pid, "ShdPnd:")
+    Some(SignalMask(ProcessDir::new(pid.as_raw_pid()).and_then(|process| process.status()).ok()?.shdpnd))
 }
 
+/// Returns the signals that a process ignores, apart from real-time signals.
 pub fn ignored_signals(pid: Pid) -> Option<SignalMask> {
-    read_signal_mask(pid, "SigIgn:")
-}
-
-fn read_signal_mask(pid: Pid, field: &str) -> Option<SignalMask> {
-    // The name of the process, which is also in that file, need not be UTF-8.
-    let status = fs::read(format!("/proc/{}/status", pid.as_raw_nonzero())).ok()?;
-    let status = String::from_utf8_lossy(&status);
-    let mask = status.lines().find_map(|line| line.strip_prefix(field))?;
-    u64::from_str_radix(mask.trim(), 16).ok().map(SignalMask)
+    Some(SignalMask(read_stat(pid)?.sigignore))
 }
 
 /// Returns whether a process is in the same control groups as this one.
 pub fn shares_control_group(pid: Pid) -> bool {
-    fs::read(format!("/proc/{}/cgroup", pid.as_raw_nonzero())).ok() == fs::read("/proc/self/cgroup").ok()
-}
-
-/// Parses the parent pid and the start time from `/proc/PID/stat`. The command name in that file may contain any
-/// character.
-fn parse_stat(stat: &str) -> Option<(Pid, u64)> {
-    let (_, fields) = stat.rsplit_once(')')?;
-    let mut fields = fields.split_ascii_whitespace();
-    let parent = fields.nth(1)?.parse().ok().and_then(Pid::from_raw)?;
-    let start_time = fields.nth(17)?.parse().ok()?;
-    Some((parent, start_time))
+    let groups = |pid: Pid| Some(ProcessDir::new(pid.as_raw_pid()).and_then(|process| process.cgroups()).ok()?.0);
+    let paths = |pid| groups(pid).map(|groups| groups.into_iter().map(|group| group.pathname).collect::<Vec<_>>());
+    paths(pid) == paths(getpid())
 }
 
 impl Process {
+    /// Returns the name for messages, or an empty string if it cannot be read.
     pub fn name(self) -> String {
-        fs::read_to_string(format!("/proc/{}/comm", self.pid.as_raw_nonzero())).unwrap_or_default()
+        read_stat(self.pid).map(|stat| stat.comm).unwrap_or_default()
     }
 
-    /// Signals this process, but never a later one that reuses its pid. Does nothing if the process has exited.
+    /// Signals this process, but not a later one that is known to reuse its pid. Does nothing if the process has
+    /// exited.
     pub fn send_signal(self, signal: Signal) -> Result<(), Errno> {
-        let ignore_exited = |errno| if errno == Errno::SRCH { Ok(()) } else { Err(errno) };
-        let process = match pidfd_open(self.pid, PidfdFlags::empty()) {
-            Ok(process) => Some(process),
-            // Linux before 5.3 and some containers lack pidfds. Fall back to signaling the pid immediately after
-            // checking it.
-            Err(Errno::NOSYS | Errno::PERM) => None,
-            Err(errno) => return ignore_exited(errno),
-        };
-        if read_stat(self.pid).is_none_or(|found| found.process != self) {
+        // Without a pidfd, as before Linux 5.3 and in some containers, the pid is signaled right after it is checked.
+        let pidfd = pidfd_open(self.pid, PidfdFlags::empty());
+        if self.start_time.zip(read_stat(self.pid)).is_some_and(|(start_time, found)| found.starttime != start_time) {
             return Ok(());
         }
-        match process {
-            Some(process) => pidfd_send_signal(&process, signal),
-            None => kill_process(self.pid, signal),
+        match pidfd {
+            Ok(pidfd) => pidfd_send_signal(&pidfd, signal),
+            Err(Errno::SRCH) => Ok(()),
+            Err(_) => kill_process(self.pid, signal),
         }
-        .or_else(ignore_exited)
+        .or_else(|errno| if errno == Errno::SRCH { Ok(()) } else { Err(errno) })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::process::Command;
+    use std::io::{BufRead as _, BufReader};
+    use std::process::{Child, Command, Stdio};
 
     use super::*;
 
-    #[test]
-    fn parse_stat_handles_parentheses_in_process_name() {
-        let stat = "42 (a) S 1 (b) R 7 1 1 0 -1 4 0 0 0 0 0 0 0 0 20 0 1 0 12345 0 0";
-        let (parent, start_time) = parse_stat(stat).unwrap();
-        assert_eq!((parent.as_raw_nonzero().get(), start_time), (7, 12_345));
-        assert!(parse_stat("no such thing").is_none());
+    /// Starts a shell whose only child has a name that is not UTF-8. Both exit when their input is closed.
+    fn start_tree() -> (Child, Pid) {
+        let script = r#"exec 2>&-; sh -c 'printf "a) S 1 (\303" >/proc/self/comm; echo $$; read line'; exit"#;
+        let mut shell = Command::new("sh");
+        let mut shell = shell.args(["-c", script]).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        let line = BufReader::new(shell.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        (shell, Pid::from_raw(line.parse().unwrap()).unwrap())
     }
 
     #[test]
-    fn child_is_listed_and_signaled_only_if_start_time_matches() {
-        let mut child = Command::new("sleep").arg("1000").spawn().unwrap();
-        let pid = Pid::from_child(&child);
-        let found =
-            all_processes().unwrap().into_iter().map(|entry| entry.process).find(|process| process.pid == pid).unwrap();
-        let same_pid_process = Process { start_time: found.start_time + 1, ..found };
+    fn table_has_only_descendants_whatever_their_names() {
+        let (mut shell, child) = start_tree();
+        let table = process_table(Pid::from_child(&shell), usize::MAX).unwrap();
+        let [ProcessEntry { process, parent, .. }] = table[..] else { panic!("{table:?}") };
+        assert_eq!(
+            (process.pid, parent, process.name()),
+            (child, Pid::from_child(&shell), "a) S 1 (\u{fffd}".to_owned())
+        );
+        assert!(ignored_signals(child).is_some());
+        assert!(all_processes().unwrap().iter().any(|entry| entry.process == process && entry.parent == parent));
+        assert!(process_table(getpid(), 1).unwrap().iter().all(|entry| entry.process.pid != child));
+        shell.wait().unwrap();
+    }
+
+    #[test]
+    fn process_is_signaled_only_if_start_time_matches() {
+        let (mut shell, _) = start_tree();
+        let (input, found) = (shell.stdin.take(), process_table(Pid::from_child(&shell), 1).unwrap()[0].process);
+        let same_pid_process = Process { start_time: found.start_time.map(|time| time + 1), ..found };
         same_pid_process.send_signal(Signal::KILL).unwrap();
-        assert!(child.try_wait().unwrap().is_none(), "a reused pid must not be signaled");
+        found.send_signal(Signal::TERM).unwrap();
+        assert_eq!(shell.wait().unwrap().code(), Some(143), "a reused pid must not be signaled");
         found.send_signal(Signal::KILL).unwrap();
-        child.wait().unwrap();
-        found.send_signal(Signal::KILL).unwrap();
+        drop(input);
     }
 }

@@ -16,14 +16,17 @@ mod processes;
 pub use std::env::current_exe;
 
 pub use pipe_transfer::{offer_pipes, receive_pipes};
-pub use processes::{Process, all_processes, ignored_signals, parent_of, pending_signals, shares_control_group};
+pub use processes::{Process, ignored_signals, parent_of, pending_signals, process_table, shares_control_group};
 
-/// Orphans become children of the init process, so only their process group identifies them.
-pub const CAN_ADOPT_ORPHANS: bool = false;
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Does nothing: POSIX has no subreapers.
 pub fn become_subreaper() {}
+
+/// Orphans become children of the init process, so only their process group identifies them.
+pub fn can_adopt_orphans() -> bool {
+    false
+}
 
 /// Does nothing: POSIX has no parent-death signal.
 pub fn set_parent_death_signal(_: Signal) {}
@@ -60,6 +63,6 @@ pub fn connection_owner(_: u16, _: u16, _: impl FnOnce() -> Vec<Process>) -> Opt
 }
 
 /// Returns `None`, because systemd runs only on Linux.
-pub fn start_notify_relay() -> Option<String> {
+pub fn start_notify_relay(_on_message: impl Fn(&[u8]) + Send + 'static) -> Option<String> {
     None
 }

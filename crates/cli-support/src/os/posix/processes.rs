@@ -1,23 +1,23 @@
-//! Reads the process table with `ps`, the only way that POSIX specifies.
+//! Reads the process table with sysinfo.
 
 use std::io;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::{Pid, Signal, getpgid, getpid, kill_process};
+use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 
 use crate::os::{ProcessEntry, SignalMask};
 
 /// A process, identified only by its pid. Use it immediately, before the pid can be reused.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Process {
     pub pid: Pid,
 }
 
 impl Process {
+    /// Returns the name for messages, or an empty string if it cannot be read.
     pub fn name(self) -> String {
-        run_ps(&["-o", "comm=", "-p", &self.pid.as_raw_nonzero().to_string()]).map(|(_, name)| name).unwrap_or_default()
+        read_process(self.pid, |process| process.name().to_string_lossy().into_owned()).unwrap_or_default()
     }
 
     /// Does nothing if the process has exited.
@@ -26,14 +26,26 @@ impl Process {
     }
 }
 
-/// Returns all processes on the machine that have a parent, except zombies.
-pub fn all_processes() -> io::Result<Vec<ProcessEntry>> {
-    let (ps, table) = run_ps(&["-A", "-o", "pid=", "-o", "ppid=", "-o", "pgid=", "-o", "stat="])?;
-    Ok(table.lines().filter_map(parse_row).filter(|entry| entry.process.pid != ps).collect())
+/// Returns all processes on the machine that have a parent, except zombies: POSIX cannot list a process's children.
+pub fn process_table(_ancestor: Pid, _depth_max: usize) -> io::Result<Vec<ProcessEntry>> {
+    let entry = |process: &sysinfo::Process| {
+        let pid = from_sysinfo(process.pid())?;
+        // macOS hides the parent of another user's process, but not its group.
+        let parent = process.parent().and_then(from_sysinfo).unwrap_or(Pid::INIT);
+        (process.status() != ProcessStatus::Zombie && !pid.is_init()).then(|| ProcessEntry {
+            process: Process { pid },
+            parent,
+            group: getpgid(Some(pid)).ok(),
+        })
+    };
+    let system = read(ProcessesToUpdate::All);
+    // sysinfo reports a failure as an empty table.
+    system.process(to_sysinfo(getpid())).ok_or_else(|| io::Error::other("the process table cannot be read"))?;
+    Ok(system.processes().values().filter_map(entry).collect())
 }
 
 pub fn parent_of(pid: Pid) -> Option<Pid> {
-    all_processes().ok()?.into_iter().find(|entry| entry.process.pid == pid).map(|entry| entry.parent)
+    from_sysinfo(read_process(pid, sysinfo::Process::parent)??)
 }
 
 /// Returns `None`: POSIX cannot read the signals of another process.
@@ -51,22 +63,24 @@ pub fn shares_control_group(_: Pid) -> bool {
     true
 }
 
-/// Returns the pid and the output of `ps`. The caller receives a SIGCHLD.
-fn run_ps(args: &[&str]) -> io::Result<(Pid, String)> {
-    let mut ps = Command::new("/bin/ps");
-    // Variables such as `COLUMNS` change the output. The process group shields `ps` from the terminal's signals.
-    ps.args(args).env_clear().process_group(0);
-    let ps = ps.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let (pid, output) = (Pid::from_child(&ps), ps.wait_with_output()?);
-    if !output.status.success() {
-        return Err(io::Error::other(format!("ps failed: {}", output.status)));
-    }
-    Ok((pid, String::from_utf8_lossy(&output.stdout).into_owned()))
+fn read(processes: ProcessesToUpdate<'_>) -> System {
+    let mut system = System::new();
+    system.refresh_processes_specifics(processes, false, ProcessRefreshKind::nothing().without_tasks());
+    system
 }
 
-fn parse_row(row: &str) -> Option<ProcessEntry> {
-    let mut fields = row.split_ascii_whitespace();
-    let mut next_pid = || fields.next()?.parse().ok().and_then(Pid::from_raw);
-    let entry = ProcessEntry { process: Process { pid: next_pid()? }, parent: next_pid()?, group: next_pid() };
-    (!fields.next()?.starts_with('Z')).then_some(entry)
+fn read_process<T>(pid: Pid, field: impl FnOnce(&sysinfo::Process) -> T) -> Option<T> {
+    let pid = to_sysinfo(pid);
+    read(ProcessesToUpdate::Some(&[pid]))
+        .process(pid)
+        .filter(|found| found.status() != ProcessStatus::Zombie)
+        .map(field)
+}
+
+fn to_sysinfo(pid: Pid) -> sysinfo::Pid {
+    sysinfo::Pid::from_u32(pid.as_raw_pid().cast_unsigned())
+}
+
+fn from_sysinfo(pid: sysinfo::Pid) -> Option<Pid> {
+    Pid::from_raw(pid.as_u32().cast_signed())
 }

@@ -66,9 +66,13 @@ impl StopMatcher {
         Some(decision)
     }
 
+    pub(crate) fn has_request(&self) -> bool {
+        !self.requests.is_empty()
+    }
+
     /// Returns whether a stop may have begun that [`Self::take_decision`] has not yet returned.
     pub(crate) fn is_undecided(&self) -> bool {
-        !self.requests.is_empty() || !self.witnessed.is_empty()
+        self.has_request() || !self.witnessed.is_empty()
     }
 }
 
