@@ -53,8 +53,9 @@ class ExitStatusTest(unittest.TestCase):
         ):
             for at_least in (0, 0.01):
                 with self.subTest(error=error, at_least=at_least):
-                    with self.assertRaises(type(error)), self.locks.lock(self.name, at_least=at_least):
+                    with self.assertRaises(type(error)), self.locks.lock(self.name, at_least=at_least) as lock:
                         raise error
+                    lock.release()  # If an earlier test has left a thread, an interrupted block has not released the lock.
                     self.assertEqual(self.last_status(), status)
 
     def test_closed_generator_is_a_success(self):

@@ -40,26 +40,6 @@ for thread in threads:
     thread.start()
 ready.wait()
 """
-CLOSED_LOG_PROGRAM = """
-import logging, sys, threading
-from leasehold_client import Locks
-from leasehold_client.testing import FakeLocks
-logging.disable()
-locks = [Locks(sys.argv[1], namespace="exit").lock("real"), FakeLocks().lock("fake")]
-acquired = threading.Barrier(2)
-threading.Thread(target=lambda: ([lock.acquire() for lock in locks], acquired.wait(), acquired.wait()), daemon=True).start()
-acquired.wait()
-sys.stderr.close()
-"""
-EARLY_POLL_PROGRAM = """
-import threading
-from leasehold_client.testing import FakeLocks
-lock, polled = FakeLocks().lock("orders"), threading.Event()
-lost = lock.lost
-threading.Thread(target=lambda: (lost.is_set(), polled.set(), lost.wait(), print("lost", flush=True)), daemon=True).start()
-polled.wait()
-lock.acquire()
-"""
 # The child reads the lock once a handler has run that comes after the client's, and in one order before that of `multiprocessing`.
 CHILD_PROGRAM = """
 import atexit, os, sys
@@ -116,12 +96,6 @@ class SuspendAndExitTest(unittest.TestCase):
     def test_exit_silently_ends_daemon_threads_that_watch_or_work(self):
         result = run_program(DAEMONS_PROGRAM)
         self.assertEqual((result.stdout, result.stderr), ("stopped\n", ""))
-
-    def test_exit_reports_a_real_lock_without_logging(self):
-        self.assertRegex(run_program(CLOSED_LOG_PROGRAM, dev_node.address()).stderr, "^leasehold: exiting without releasing real, which")
-
-    def test_poll_before_the_acquire_counts_as_a_use(self):
-        self.assertEqual(run_program(EARLY_POLL_PROGRAM).stdout, "lost\n")
 
     def test_acquire_after_the_exit_handler_is_rejected(self):
         self.assertIn("atexit handlers that need a lock after importing leasehold_client", run_program(LATE_ACQUIRE_PROGRAM).stderr)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import signal
 from functools import partial
+from typing import Awaitable, Callable
 
 from harness.checks import bounded, require, require_equal, until
 from harness.cluster import LONG_TTL_MS, Cluster
@@ -185,7 +186,7 @@ async def interrupted_block_expires(trial: Trial) -> None:
     require(driver.process.returncode is None, "the driver has exited")
 
 
-PLAYS = {
+PLAYS: dict[str, Callable[..., Awaitable[None]]] = {
     "unseen-worker": partial(worker_outlasts_stop, verb="spawn"),
     "running-work": running_work,
     "stopping-work": stopping_work,

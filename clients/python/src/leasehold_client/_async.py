@@ -12,10 +12,10 @@ from ._arguments import Name, Named
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, is_timeout, reject_generator
 from ._client import BaseLocks
 from ._common.async_wait import wait_until_set
+from ._common.latch import Latch
 from ._current import DecoratedCall
 from ._hold.engine import CANCEL_S_MAX, RELEASE_S_MAX, release_timeouts
 from ._hold.hold import Hold
-from ._hold.loss_signal import LossSignal
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
 from ._reader import Reader
@@ -79,7 +79,7 @@ class AsyncLocks(BaseLocks):
 class Loss(asyncio.Event):
     """The `lost` event. Unlike a plain `asyncio.Event`, it can be awaited from any event loop."""
 
-    def __init__(self, latch: LossSignal) -> None:
+    def __init__(self, latch: Latch) -> None:
         # `super().__init__` is not called, because on Python 3.9 it requires an event loop in this thread.
         self.latch = latch
 
@@ -87,7 +87,6 @@ class Loss(asyncio.Event):
         return f"<Loss [{'set' if self.is_set() else 'unset'}]>"
 
     def is_set(self) -> bool:
-        self.latch.record_use()
         return self.latch.is_set
 
     def set(self) -> None:
@@ -151,9 +150,9 @@ class AsyncLock(BaseLock):
         self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]
     ) -> None:
         try:
-            self._end_block(error)
-            self._skip_at_least(error)
-            await self.release()
+            if self._end_block(error):
+                self._skip_at_least(error)
+                await self.release()
             self._raise_if_cut_short(error)
         except LockLost:
             if error is None:

@@ -11,10 +11,11 @@ from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, 
 from ._actor import Actor, current_actor, current_task_actor, current_thread_actor
 from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
 from ._client import BaseLocks
+from ._common.latch import Latch
 from ._common.log import log
-from ._ending import is_failure
+from ._common.threads import has_other_application_threads
+from ._ending import exit_detector, is_failure, is_interrupt
 from ._hold.hold import Hold
-from ._hold.loss_signal import LossSignal
 from ._hold.messages import UPGRADE_HINT
 from ._hold.reporter import Reporter
 from ._hold.state_machine import HELD, LOST, WAITING
@@ -36,7 +37,7 @@ class BaseLock:
     _reentry: Optional[Reentry] = None
     _is_with_block = False
     """Whether the lock was acquired by a `with` statement."""
-    _next_loss: Optional[LossSignal] = None
+    _next_loss: Optional[Latch] = None
     """The latch of a `lost` event that was read before the lock was granted. It follows later acquires until it is set."""
 
     def __init__(
@@ -100,7 +101,7 @@ class BaseLock:
     @property
     def tokens(self) -> Mapping[str, int]:
         """The fencing tokens of all the locks, by name."""
-        tokens = hold.tokens if (hold := self._use_hold()) else {}
+        tokens = hold.tokens if (hold := self._hold) else {}
         if not tokens:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
         # A re-entry may name only some of the locks of its hold.
@@ -125,11 +126,11 @@ class BaseLock:
     @property
     def left(self) -> float:
         """Seconds until the lease expires unless it is renewed, or until `max_hold` has passed. 0 once the lock is lost or released."""
-        return hold.remaining_ms() / 1000 if (hold := self._use_hold()) else 0.0
+        return hold.remaining_ms() / 1000 if (hold := self._hold) else 0.0
 
     def check(self) -> None:
         """Raises LockLost if the lock is no longer held. It only reads the clock, so it is cheap to call before every write."""
-        hold = self._use_hold()
+        hold = self._hold
         if hold is None:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
         if hold.state() != HELD:
@@ -148,20 +149,15 @@ class BaseLock:
         if loss:
             raise loss
 
-    def _use_hold(self) -> Optional[Hold]:
-        if hold := self._hold:
-            hold.lost.record_use()
-        return hold
-
-    def _loss_latch(self) -> LossSignal:
+    def _loss_latch(self) -> Latch:
         hold = self._hold
         if hold and hold.is_inherited:
             hold.lost.is_set = True  # `set` is bypassed, because its waiters are threads of the parent.
         if hold and (hold.was_granted or hold.is_inherited):
             return hold.lost  # Also after a release: a program may set it to end the threads that wait for it.
-        latch: LossSignal = vars(self).setdefault("_next_loss", LossSignal())
+        latch: Latch = vars(self).setdefault("_next_loss", Latch())
         if self._hold:  # Read again, because a concurrent `_attach` may have missed the latch.
-            self._hold.lost.forward_to(latch)
+            self._hold.lost.add_callback(latch.set)
         return latch
 
     def _reenter(self, is_with_block: bool) -> bool:
@@ -227,11 +223,23 @@ class BaseLock:
         if not hold.is_removed and hold.was_granted:
             self._warn(hold, f"the release of {self} is not confirmed: the lock may stay held until its lease expires")
 
-    def _end_block(self, error: Optional[BaseException]) -> None:
-        """Sets the exit status of the release, if this is the outermost block."""
+    def _end_block(self, error: Optional[BaseException]) -> bool:
+        """Sets the exit status of the release, if this is the outermost block. Returns whether the block must call `release`.
+
+        An interrupt may have ended a wait for work on another thread, and that work goes on. The lock then stays held.
+        """
         hold = self._hold
         if hold and (not self._reentry or self._reentry.is_outermost(self._handle)):
             hold.end_block(is_failure(error, is_exiting=hold.is_stopped))
+        if not (hold and is_interrupt(error, is_exiting=hold.is_stopped) and has_other_application_threads()):
+            return True
+        if not hold.is_in_use or hold.is_inherited or (self._reentry and self._reentry.is_shared(self._handle)):
+            return True
+        self._is_with_block = False  # `__del__` must not release the lock either.
+        hold.interrupt(exit_detector())
+        if self._reentry:
+            self._reentry.leave(self._handle)
+        return False
 
     def _skip_at_least(self, error: Optional[BaseException]) -> None:
         """Releases the lock immediately if `error` is an interrupt, an exit or a cancellation."""
@@ -302,7 +310,7 @@ class BaseLock:
             if latch.is_set:
                 vars(self).pop("_next_loss", None)
             else:
-                hold.lost.forward_to(latch)
+                hold.lost.add_callback(latch.set)
 
 
 def reject_generator(function: Callable[..., object]) -> None:

@@ -1,10 +1,12 @@
-"""Decides whether a `with` block has failed. docs/reference/clients.md has the rule, under "Exit status"."""
+"""Classifies the ending of a `with` block. docs/reference/clients.md has the rules, under "Exit status" and "Exit"."""
 
 from __future__ import annotations
 
 import asyncio
 import sys
-from typing import Optional
+import threading
+from types import FrameType
+from typing import Callable, Optional
 
 from .errors import LockLost
 
@@ -20,6 +22,53 @@ def is_failure(error: Optional[BaseException], is_exiting: bool) -> bool:
     if isinstance(error, asyncio.CancelledError):
         return not _was_cancel_requested()
     return not isinstance(error, getattr(sys.modules.get("greenlet"), "GreenletExit", ()))
+
+
+def is_interrupt(error: Optional[BaseException], is_exiting: bool) -> bool:
+    """Returns whether a shutdown has ended the block, as opposed to the block's own work or its caller."""
+    if error is None:
+        return False
+    if isinstance(error, LockLost):
+        return is_exiting and error.reason == "released"
+    if isinstance(error, asyncio.CancelledError):
+        return _is_runner_shutting_down()
+    if any(base.__name__ == "BaseExceptionGroup" for base in type(error).__mro__):  # Python 3.9 and 3.10 have only a backport.
+        return any(is_interrupt(part, is_exiting) for part in getattr(error, "exceptions", ()))
+    return isinstance(error, (KeyboardInterrupt, SystemExit))
+
+
+def exit_detector() -> Callable[[], bool]:
+    """Returns a function that reports whether the interrupt of the calling block has led to an exit that now waits for other threads.
+
+    Those waits precede all exit handlers, and neither `threading` nor `asyncio` publishes them. An interrupt on another thread ends only
+    that thread, and one after the main thread has finished cannot begin an exit.
+    """
+    if threading.current_thread() is not threading.main_thread() or _has_main_thread_finished():
+        return lambda: False
+    loop = asyncio._get_running_loop()
+
+    def is_runner_joining_threads() -> bool:
+        return loop is not None and getattr(loop, "_executor_shutdown_called", False) and not loop.is_closed()
+
+    return lambda: _has_main_thread_finished() or is_runner_joining_threads()
+
+
+def _has_main_thread_finished() -> bool:
+    """`main_thread().is_alive()` would not do: some versions of Python change it only after they have waited for thread pools."""
+    return bool(getattr(threading, "_SHUTTING_DOWN", False))
+
+
+def _is_runner_shutting_down() -> bool:
+    """Returns whether `asyncio.run` is cancelling its tasks. That is how Ctrl-C and `sys.exit` reach a task, which may await a thread.
+
+    The runner cancels all tasks when it ends, and since Python 3.11 the main task on Ctrl-C. It publishes neither, but it is on the stack.
+    """
+    frame: Optional[FrameType] = sys._getframe()
+    while frame:
+        if frame.f_globals.get("__name__") == "asyncio.runners":
+            return frame.f_code.co_name == "_cancel_all_tasks" or bool(getattr(frame.f_locals.get("self"), "_interrupt_count", 0))
+        frame = frame.f_back
+    return False
 
 
 def _was_cancel_requested() -> bool:

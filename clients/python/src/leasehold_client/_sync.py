@@ -13,10 +13,9 @@ from ._arguments import Name, Named
 from ._async import AsyncLock
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, is_timeout, reject_generator
 from ._client import BaseLocks
-from ._common.threads import current_worker
+from ._common.latch import Latch
 from ._current import DecoratedCall
 from ._hold.engine import CANCEL_S_MAX, RELEASE_S_MAX, release_timeouts
-from ._hold.loss_signal import LossSignal
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
 from ._reader import Reader
@@ -95,20 +94,17 @@ class Locks(BaseLocks):
 class Loss(threading.Event):
     """The `lost` event. Unlike a plain `threading.Event`, it uses no mutex; `Latch` explains why."""
 
-    def __init__(self, latch: LossSignal) -> None:
+    def __init__(self, latch: Latch) -> None:
         super().__init__()
         self.latch = latch
 
     def is_set(self) -> bool:
-        self.latch.record_use()
         return self.latch.is_set
 
     def set(self) -> None:
         self.latch.set()
 
     def wait(self, timeout: Optional[float] = None) -> bool:
-        if timeout is not None:  # Without one, the thread does no work until the loss.
-            self.latch.record_use()
         return self.latch.wait(timeout)
 
 
@@ -117,6 +113,9 @@ class Lock(BaseLock):
 
     Leaving a `with` block raises LockLost if the lock was lost, unless the block raises something else. A release that no node has
     confirmed after 3 s is logged, and retried in the background. A block that raises or loses its lock is recorded as a failed run.
+
+    While other threads run, a block that KeyboardInterrupt or SystemExit ends does not release the lock, and sets `lost`. The lock is then
+    released at the end of the exit, or by a call of `release`. If the program goes on without one, the lock expires.
     """
 
     _lost: Optional[Loss] = None
@@ -164,9 +163,9 @@ class Lock(BaseLock):
 
     def __exit__(self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]) -> None:
         try:
-            self._end_block(error)
-            self._skip_at_least(error)
-            self.release()
+            if self._end_block(error):
+                self._skip_at_least(error)
+                self.release()
             self._raise_if_cut_short(error)
         except LockLost:
             if error is None:
@@ -193,7 +192,6 @@ class Lock(BaseLock):
         if self._is_reentrant and self._reenter(is_with_block=actor is not None):
             return None
         hold = self._new_hold(actor)
-        hold.blocked_worker = current_worker()
         try:
             self._attach(hold, is_with_block=actor is not None)
             hold.start()

@@ -10,15 +10,20 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections import defaultdict
+from concurrent.futures import Future
 from functools import partial
 from typing import Any, Callable, Coroutine
 from urllib.parse import unquote
 
+from shutdown import EXIT_STEPS, exit_on_sigterm
+
+# isort: split
 from leasehold_client import Holder, LockEvent, LockInfo, LockLost, Named, NotAcquired, Refused, Unavailable, permits, shared
 from load import Load
 
 Work = Callable[[], Coroutine[Any, Any, None]]
 ERRORS = {NotAcquired: "busy", Unavailable: "unavailable", Refused: "rejected", LockLost: "lost", asyncio.CancelledError: "cancelled"}
+LEADER_TTL_S = 600
 _output = threading.Lock()
 
 
@@ -33,6 +38,25 @@ def report(handle: str, event: str, text: object = "") -> None:
 
 def report_error(handle: str, error: BaseException) -> None:
     report(handle, "deadlock" if getattr(error, "reason", "") == "deadlock" else ERRORS.get(type(error), "error"), error)
+
+
+def start_worker(handle: str, lock: Any, stop_file: str) -> Future[None]:
+    """Starts a thread that never touches the lock, and that the exit waits for. Returns its result."""
+    result: Future[None] = Future()
+    result.set_running_or_notify_cancel()
+
+    def work() -> None:
+        while not os.path.exists(stop_file):
+            time.sleep(0.05)
+        report(handle, "worked")
+        result.set_result(None)
+
+    if stop_file != "-":
+        worker = threading.Thread(target=work, daemon=True)
+        worker.start()
+        EXIT_STEPS.append(worker.join)
+    report(handle, "held", lock.token)
+    return result
 
 
 def parse_lock(text: str) -> Named:
@@ -92,13 +116,17 @@ class Driver(ABC):
     async def follow(self, start: Callable[[], Any], on_start: Callable[[Any], None], on_item: Callable[[Any], None]) -> None:
         """Starts a watch, and iterates over it until it is closed."""
 
-    def execute_at_exit(self, command: str, handle: str, locks: Any, name: str) -> None:
-        """Runs a command whose threads continue after the event loop has stopped."""
-        raise NotImplementedError(command)
+    @abstractmethod
+    async def lead(self, handle: str, locks: Any, name: str, has_hook: bool) -> None:
+        """Starts a block that returns on a stop. With `has_hook`, the last step of the exit acquires the same lock."""
 
-    def share(self, handle: str, lock: Any, use: str) -> None:
-        """Acquires on the main thread, and starts a daemon thread that uses the lock once."""
-        raise NotImplementedError("share")
+    @abstractmethod
+    async def spawn(self, lock: Any, start: Callable[[], object]) -> None:
+        """Acquires the lock on the main thread, and calls `start`."""
+
+    @abstractmethod
+    async def delegate(self, lock: Any, start: Callable[[], Future[None]]) -> None:
+        """Runs a block on the main thread that calls `start`, and waits for its result."""
 
     async def main(self) -> None:
         lines = asyncio.StreamReader(limit=1 << 20)
@@ -155,10 +183,15 @@ class Driver(ABC):
     def _execute(self, command: str, handle: Handle, words: list[str]) -> None:
         if command in ("acquire", "run"):
             handle.cancel = self._start(handle, self._acquire(handle, command, self._describe_request(handle, *words))).cancel
+        elif command == "orderly":
+            exit_on_sigterm()
+            EXIT_STEPS.insert(0, partial(report, "orderly", "waiting"))
+            report("orderly", "done")
         elif command in ("lead", "exit-hook"):
-            self.execute_at_exit(command, handle.name, self._client(), unquote(words[0]))
-        elif command == "share":
-            self.share(handle.name, self._client().lock(unquote(words[0])), words[1])
+            self._start(handle, self.lead(handle.name, self._client(), unquote(words[0]), has_hook=command == "exit-hook"))
+        elif command in ("spawn", "delegate"):
+            lock = self._client().lock(unquote(words[0]), ttl=int(words[1]) / 1000)
+            self._start(handle, getattr(self, command)(lock, partial(start_worker, handle.name, lock, words[2])))
         elif command == "finish":
             handle.finish.set_result(words[0])
         elif command == "cancel":

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from concurrent.futures import Future
+from contextlib import suppress
 from typing import Any, Callable
 
-from driver import Driver, Work
-from leasehold_client import AsyncLock, AsyncLocks
+from driver import LEADER_TTL_S, Driver, Work, report
+from leasehold_client import AsyncLock, AsyncLocks, LeaseholdError
 from leasehold_client.testing import AsyncFakeLocks
+from shutdown import EXIT_STEPS, outlive_sigint
 
 
 async def serve(calls: asyncio.Queue[tuple[Callable[[], Any], asyncio.Future[Any]]]) -> None:
@@ -35,6 +38,31 @@ class TaskDriver(Driver):
         self._workers[worker][0].put_nowait((function, result))
         return await result
 
+    async def lead(self, handle: str, locks: AsyncLocks, name: str, has_hook: bool) -> None:
+        def hook() -> None:
+            try:
+                asyncio.run(locks.lock(name).acquire())
+            except LeaseholdError as error:
+                report(handle, "hook-ended", error)
+
+        if has_hook:
+            EXIT_STEPS.append(hook)
+        with suppress(asyncio.CancelledError):  # The exit may cancel the wait for the lock.
+            async with locks.lock(name, ttl=LEADER_TTL_S) as lock:
+                report(handle, "held", lock.token)
+                with suppress(asyncio.CancelledError):
+                    await lock.lost.wait()
+                report(handle, "stopped", lock.token)
+
+    async def spawn(self, lock: AsyncLock, start: Callable[[], object]) -> None:
+        await lock.acquire()
+        start()
+
+    async def delegate(self, lock: AsyncLock, start: Callable[[], Future[None]]) -> None:
+        with suppress(asyncio.CancelledError):
+            async with lock:
+                await asyncio.wrap_future(start())
+
     def enter(self, lock: AsyncLock) -> Any:
         return lock.__aenter__()
 
@@ -53,4 +81,4 @@ class TaskDriver(Driver):
 
 
 if __name__ == "__main__":
-    asyncio.run(TaskDriver().main())
+    outlive_sigint(lambda: asyncio.run(TaskDriver().main()))

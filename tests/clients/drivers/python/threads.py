@@ -3,19 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import threading
 from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Callable
 
-# Exit handlers run in reverse order, so these run after the client's.
-LATE_HOOKS: list[Callable[[], None]] = []
-atexit.register(lambda: [hook() for hook in LATE_HOOKS])
-
-from driver import Driver, Work, report  # noqa: E402
-from leasehold_client import LeaseholdError, Lock, Locks  # noqa: E402
-from leasehold_client.testing import FakeLocks  # noqa: E402
+from driver import LEADER_TTL_S, Driver, Work, report
+from leasehold_client import LeaseholdError, Lock, Locks
+from leasehold_client.testing import FakeLocks
+from shutdown import EXIT_STEPS, outlive_sigint
 
 
 def serve(calls: SimpleQueue[tuple[Callable[[], Any], Future[Any]]], is_reused: bool) -> None:
@@ -44,15 +40,14 @@ class ThreadDriver(Driver):
                 self._workers[worker] = calls
         return await asyncio.wrap_future(result)
 
-    def execute_at_exit(self, command: str, handle: str, locks: Locks, name: str) -> None:
+    async def lead(self, handle: str, locks: Locks, name: str, has_hook: bool) -> None:
         def work() -> None:
-            with locks.lock(name) as lock:
+            with locks.lock(name, ttl=LEADER_TTL_S) as lock:
                 report(handle, "held", lock.token)
                 lock.lost.wait()
                 report(handle, "stopped", lock.token)
 
         def hook() -> None:
-            worker.join()
             try:
                 locks.lock(name).acquire()
             except LeaseholdError as error:
@@ -60,28 +55,17 @@ class ThreadDriver(Driver):
 
         worker = threading.Thread(target=work, daemon=True)
         worker.start()
-        if command == "exit-hook":
-            LATE_HOOKS.append(hook)
+        EXIT_STEPS.append(worker.join)
+        if has_hook:
+            EXIT_STEPS.append(hook)
 
-    def share(self, handle: str, lock: Lock, use: str) -> None:
+    async def spawn(self, lock: Lock, start: Callable[[], object]) -> None:
         lock.acquire()
-        token = lock.token
-        uses: dict[str, Callable[[], object]] = {
-            "check": lock.check,
-            "token": lambda: lock.token,
-            "poll": lock.lost.is_set,
-            "timed-wait": lambda: lock.lost.wait(0.001),
-            "none": lambda: None,
-        }
+        start()
 
-        def work() -> None:
-            uses[use]()
-            report(handle, "held", token)
-            lock.lost.wait()
-            report(handle, "lost")
-            threading.Event().wait()
-
-        threading.Thread(target=work, daemon=True).start()
+    async def delegate(self, lock: Lock, start: Callable[[], Future[None]]) -> None:
+        with lock:
+            start().result()
 
     def enter(self, lock: Lock) -> Lock:
         return lock.__enter__()
@@ -105,4 +89,4 @@ class ThreadDriver(Driver):
 
 if __name__ == "__main__":
     # `asyncio.run` would cancel the work under a lock, and so release the lock before the exit does.
-    asyncio.new_event_loop().run_until_complete(ThreadDriver().main())
+    outlive_sigint(lambda: asyncio.new_event_loop().run_until_complete(ThreadDriver().main()))

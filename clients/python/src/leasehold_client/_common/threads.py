@@ -47,18 +47,8 @@ def start_thread(run: Callable[[], None]) -> None:
         threading.Thread(target=run_as_own, name="leasehold", daemon=True).start()
 
 
-def current_worker() -> object:
-    """Returns the calling thread, or the calling greenlet under gevent."""
-    return sys.modules["greenlet"].getcurrent() if _gevent_monkey() else threading.current_thread()
-
-
-def is_exiting_worker(worker: object) -> bool:
-    """Must be called from an exit handler. The thread and its greenlet both count, because a program may start to use gevent late."""
-    return worker is current_worker() or worker is threading.main_thread()
-
-
-def is_alive(worker: Any) -> bool:
-    return worker in threading.enumerate() if isinstance(worker, threading.Thread) else not worker.dead
+def uses_gevent() -> bool:
+    return _gevent_monkey() is not None
 
 
 def has_other_application_threads() -> bool:

@@ -82,6 +82,10 @@ class Endpoint:
             self.record_failure(started_at)
             raise
 
+    def new_http_pool(self) -> HttpPool:
+        """Returns a pool for this address that shares no connection with the endpoint, for use on another event loop."""
+        return HttpPool(self._dialer, self._token)
+
     def close(self) -> None:
         """Closes each open connection once it is idle."""
         self._http.retire_connections()

@@ -6,6 +6,7 @@ import asyncio
 import codecs
 import math
 import socket
+import sys
 from contextlib import suppress
 from functools import partial
 from typing import Any, Callable, List, Optional, Tuple
@@ -50,6 +51,8 @@ class Host:
         The lookup uses its own thread, because asyncio's executor shuts down when the main thread exits.
         """
         if self._is_ip_literal or self._pending_lookup or loop_time() < self._resolved_at + LOOKUP_INTERVAL_MIN_MS:
+            return
+        if sys.is_finalizing():  # A new thread would never run, and its start would hang.
             return
         loop = asyncio.get_running_loop()
         self._pending_lookup = loop.create_future()

@@ -16,18 +16,19 @@ import threading
 import time
 import weakref
 from contextlib import suppress
-from typing import Callable, Dict, Hashable, Iterable, Iterator, List, Protocol, Set
+from typing import Callable, Dict, Hashable, Iterable, Iterator, List, Protocol, Sequence, Set
 
 from .._common.children import run_after_children
 from .._common.clock import system_clock
 from .._common.latch import Latch
 from .._common.mailbox import Mailbox
-from .._common.threads import has_other_application_threads, start_thread, unpatched
+from .._common.threads import has_other_application_threads, start_thread, unpatched, uses_gevent
 from .._common.timers import Timers
 from .._selection.constants import PAUSE_MS, PAUSES_MAX, RELEASE_WAIT_MS
 from ..errors import LeaseholdError
 from .callbacks import Callbacks
 from .cluster import Cluster
+from .finalization import LeftHold, release_all, run_when_finalizing
 
 # How long a release, `close` or an exit waits for confirmation from a node.
 RELEASE_S_MAX = RELEASE_WAIT_MS / 1000
@@ -36,23 +37,26 @@ CANCEL_S_MAX = 0.25
 # How long an exit waits for the work under a lock to stop, and how often it checks.
 EXIT_GRACE_S, EXIT_POLL_S = 3.0, 0.02
 ID_BATCH_SIZE = 32
-IN_USE_CAUSE = "another thread may still be using it. Release it before the program exits, or when `lock.lost` is set"
+IN_USE_CAUSE = "another greenlet may still be working under it. Release it before the program exits, or when `lock.lost` is set"
 UNCONFIRMED_CAUSE = "no node has confirmed its release"
 
 
-class ActiveHold(Protocol):
+class ActiveHold(LeftHold, Protocol):
     """The interface that the engine needs to release a hold at exit."""
 
     done: Latch
+    settled: Latch
+    lost: Latch
     is_in_use: bool
+    is_interrupted: bool
 
     @property
-    def lost(self) -> Latch: ...
+    def is_kept_for_exit(self) -> bool: ...
 
     @property
     def may_outlive_process(self) -> bool: ...
 
-    def belongs_to_exiting_thread(self) -> bool: ...
+    def lock_keys(self) -> Sequence[Hashable]: ...
 
     def stop(self) -> None: ...
 
@@ -133,9 +137,12 @@ class Engine:
         self._sockets.add(connection)
 
     def shutdown(self) -> None:
-        """Ends all waits, releases the locks whose work has stopped, and stops the engine. Called at exit."""
+        """Ends all waits, and signals the work to stop. Called at exit. docs/reference/clients.md has the rule, under "Exit".
+
+        If a lock is left while another thread can run, the engine keeps renewing it, through all later exit handlers.
+        """
         holds = self._stop_all()
-        in_use = self._release_unused(holds)
+        in_use = self._await_work(holds)
         holds -= in_use
         deadline = time.monotonic() + RELEASE_S_MAX
         for hold in holds:
@@ -143,12 +150,15 @@ class Engine:
         reported = Latch()
         self.call(lambda: self.callbacks.flush(reported))
         reported.wait(deadline - time.monotonic())
-        # The engine thread writes, so that a blocked stderr cannot hang the exit. Python may no longer start another thread.
-        self.call(lambda: _report_expiry(in_use, IN_USE_CAUSE))
-        self.call(lambda: _report_expiry(holds, UNCONFIRMED_CAUSE))
-        self.call(self._stop)
-        for exited in self._thread_exits:
-            exited.wait(RELEASE_S_MAX)
+        if in_use and not uses_gevent():
+            self._release_when_finalizing()
+        else:
+            _report_expiry(in_use, IN_USE_CAUSE)  # Greenlets are never stopped: any destructor can switch to them.
+            _report_expiry(holds, UNCONFIRMED_CAUSE)
+        if not in_use:
+            self.call(self._stop)
+            for exited in self._thread_exits:
+                exited.wait(RELEASE_S_MAX)
         self.stopped.set()
 
     def abandon(self) -> None:
@@ -174,20 +184,33 @@ class Engine:
         stopped.wait(RELEASE_S_MAX)
         return self.holds.copy()
 
-    def _release_unused(self, holds: Set[ActiveHold]) -> Set[ActiveHold]:
-        """Releases each hold once no other thread may be using it. Returns those that are still in use after the grace period."""
+    def _await_work(self, holds: Set[ActiveHold]) -> Set[ActiveHold]:
+        """Gives the program the grace period to release its locks, and releases them if no other thread remains. Returns the rest."""
         deadline = time.monotonic() + EXIT_GRACE_S
         while True:
             is_alone = not has_other_application_threads()
             for hold in holds:
-                if not hold.is_in_use or is_alone or hold.belongs_to_exiting_thread():
+                if is_alone or not hold.is_in_use:
                     hold.release()
                 else:
                     hold.lost.set()
             holds = {hold for hold in holds if hold.is_in_use and not hold.done.is_set}
-            if not holds or time.monotonic() >= deadline:
+            # An interrupted block has ended, so there is no release to wait for.
+            if all(hold.is_interrupted for hold in holds) or time.monotonic() >= deadline:
                 return holds
             time.sleep(EXIT_POLL_S)
+
+    def _release_when_finalizing(self) -> None:
+        loop = _Loop(lambda: self.now() / 1000)  # Its constructor logs, which is no longer safe then.
+
+        def release() -> None:
+            if not self.is_inherited:
+                left = [hold for hold in self.holds if hold.may_outlive_process]
+                released = loop.run_until_complete(release_all(left))
+                loop.close()
+                _report_expiry((hold for hold in left if hold not in released), UNCONFIRMED_CAUSE)
+
+        run_when_finalizing(release)
 
     def _run(self) -> None:
         exited = Latch()
@@ -207,9 +230,17 @@ class Engine:
 
     def _tick(self) -> None:
         """Wakes the loop every second while there are holds, so that a lock that expired during a suspend is reported promptly."""
+        self._stop_waits_for_kept_locks()
         self._is_ticking = bool(self.holds)
         if self._is_ticking:
             self.loop.call_later(1, self._tick)
+
+    def _stop_waits_for_kept_locks(self) -> None:
+        """The exit waits for each non-daemon thread. It would never end if that thread waited for a lock that is kept until the exit."""
+        kept = {(hold.cluster, key) for hold in self.holds if hold.is_kept_for_exit for key in hold.lock_keys()}
+        for hold in list(self.holds) if kept else ():
+            if not hold.settled.is_set and any((hold.cluster, key) in kept for key in hold.lock_keys()):
+                hold.stop()
 
 
 _engines: Dict[int, Engine] = {}
@@ -248,17 +279,18 @@ def exit_error() -> BaseException:
     if threading.current_thread().daemon:
         return SystemExit()  # Daemon threads are about to be stopped anyway, so exit without a traceback.
     return LeaseholdError(
-        "cannot acquire a lock: the program is exiting and has already released its locks. "
+        "cannot acquire a lock: the program is exiting. "
         "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
     )
 
 
 def _report_expiry(holds: Iterable[ActiveHold], cause: str) -> None:
-    """Bypasses `logging` and `sys.stderr`, which an earlier exit handler may have closed."""
+    """Bypasses `logging` and `sys.stderr`, which an earlier exit handler may have closed. Skips a blocked stderr, which would hang."""
     if names := ", ".join(str(hold) for hold in holds if hold.may_outlive_process):
         message = f"leasehold: exiting without releasing {names}, which stays held until its lease expires: {cause}\n"
         with suppress(OSError):
-            os.write(2, message.encode(errors="replace"))
+            if os.name != "posix" or unpatched("select", "select")([], [2], [], 0)[1]:
+                os.write(2, message.encode(errors="replace"))
 
 
 def _abandon_inherited_engines() -> None:

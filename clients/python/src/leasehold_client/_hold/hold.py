@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import math
-from typing import Dict, Hashable, Mapping, Optional, Sequence
+from typing import Callable, Dict, Hashable, Mapping, Optional, Sequence
 
 from .._common.latch import Latch
 from .._common.log import log
-from .._common.threads import is_alive, is_exiting_worker
 from .._common.timers import Bucket
 from .._connection.call import Call, Destination
 from .._connection.failure import describe_error
@@ -16,7 +15,6 @@ from .._selection.constants import PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABL
 from ..errors import LeaseholdError
 from .cluster import Cluster
 from .engine import Engine, exit_error
-from .loss_signal import LossSignal
 from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, lock_lost
 from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
 from .reporter import Reporter
@@ -24,6 +22,8 @@ from .state_machine import FAILED, FAILED_STATUS, HELD, LOST, LOST_STATUS, MAX_H
 
 # A queued hold is lost for these reasons if the client was inactive for too long, as in a suspend. The wait then restarts.
 RESTART_REASONS = ("expired", "unknown")
+# How often an interrupted hold checks whether the program has begun to exit.
+EXIT_CHECK_MS = 250
 
 
 class Hold:
@@ -36,12 +36,14 @@ class Hold:
     reporter: Optional[Reporter] = None
     acquirer = 0
     """The `Actor.number` of the thread or task that started the acquire."""
-    blocked_worker: object = None
-    """The thread or greenlet that acquired the locks with the blocking API."""
     _missed_limit_count = 0
     """How often the wait for a background release should have ended during a pause."""
     is_stopped = False
     """Whether the program is exiting, so that the wait or the work must end."""
+    is_interrupted = False
+    """Whether a shutdown has ended the `with` block while other threads ran, so that the block has not released the locks."""
+    _has_exit_begun: Callable[[], bool]
+    """Whether the exit has followed that interrupt."""
     is_block_running = False
     """Whether a `with` block has acquired the locks, and has not ended."""
     _exit_status = 0
@@ -67,7 +69,7 @@ class Hold:
         """When the client received the grant."""
         self.done = Latch()
         """Set once the hold has ended and its release, if any, has finished."""
-        self.lost = LossSignal()
+        self.lost = Latch()
         """Set if the locks are lost after being granted."""
         self.is_in_use, self._is_expired = True, False
         """Flags set by user threads: `is_in_use` is cleared on release, and `_is_expired` is set when the user observes the expiry."""
@@ -75,7 +77,7 @@ class Hold:
         """Whether the user has released the locks without waiting for the confirmation."""
         self._release_at = -math.inf
         """The earliest time for a background release, as required by `at_least`."""
-        self._engine, self._cluster, self._fields, self._names, self._ttl = engine, cluster, fields, names, ttl
+        self._engine, self.cluster, self._fields, self._names, self._ttl = engine, cluster, fields, names, ttl
         self._should_wait, self.max_hold = timeout != 0, max_hold
         self._published_state = WAITING, 0.0
         """The state and the local deadline, as published for user threads."""
@@ -128,12 +130,12 @@ class Hold:
     @property
     def may_outlive_process(self) -> bool:
         """Whether a real cluster may still have the grant."""
-        return self.was_granted and not self.is_removed and not self._cluster.transport.is_in_memory
+        return self.was_granted and not self.is_removed and not self.cluster.transport.is_in_memory
 
-    def belongs_to_exiting_thread(self) -> bool:
-        """Returns whether the calling exit handler's thread acquired the locks, and no other live thread has used them."""
-        others = (user for user in self.lost.users() if not is_exiting_worker(user))
-        return is_exiting_worker(self.blocked_worker) and not any(map(is_alive, others))
+    @property
+    def is_kept_for_exit(self) -> bool:
+        """Whether the block was interrupted, and the program is now exiting."""
+        return self.is_interrupted and self.is_in_use and (self.is_stopped or self._has_exit_begun())
 
     def state(self) -> str:
         """Returns the current state. It reads the clock, so it can detect an expiry before the engine thread does."""
@@ -147,7 +149,7 @@ class Hold:
                 self.lost.set()
                 self._engine.call(self.step)
             return LOST
-        if self.is_stopped and state == HELD and self.is_in_use:
+        if (self.is_stopped or self.is_interrupted) and state == HELD and self.is_in_use:
             return LOST
         return RELEASED if state in (WAITING, HELD) and not self.is_in_use else state
 
@@ -165,6 +167,8 @@ class Hold:
             return lock_lost(self._names, "forked")
         if self.is_stopped and self._machine.state == HELD:
             return lock_lost(self._names, "released", "the program is exiting")
+        if self.is_interrupted and self.is_in_use and (self._machine.state == HELD or self._machine.reason == "expired"):
+            return lock_lost(self._names, "released", "its block was interrupted")
         return hold_error(self._machine, self.state(), self._names)
 
     def acquire_error(self) -> Optional[LeaseholdError]:
@@ -182,6 +186,22 @@ class Hold:
             is_lost = self.state() == LOST and (self._is_expired or self._published_state[0] == LOST)
             self._exit_status = LOST_STATUS if is_lost else FAILED_STATUS if has_failed else 0
         self.is_block_running = False
+
+    def interrupt(self, has_exit_begun: Callable[[], bool]) -> None:
+        """Signals the loss, and keeps the locks for the threads that may still work under them.
+
+        It is not known yet whether the program will exit or catch the interrupt. Renewals therefore pause, and resume once the exit has
+        begun. If the program goes on, they never resume, and the locks expire.
+        """
+        self._has_exit_begun = has_exit_begun
+        self.is_interrupted = True
+        self.lost.set()
+        self._engine.call(self.step)
+
+    def release_body(self) -> Mapping[str, object]:
+        """Returns the request that releases the locks, for a sender other than the state machine."""
+        status = self._machine.exit_status or self._exit_status
+        return {"id": self._fields["id"], **({"exit_status": status} if status else {})}
 
     def release(self) -> None:
         """Releases the locks or cancels the wait. Returns immediately; `done` is set on completion."""
@@ -211,7 +231,7 @@ class Hold:
         self.is_stopped = True
         if not (self.is_in_use and (self._machine.state == HELD or self._machine.is_lapsing)):
             self.release()
-            self.step()
+        self.step()
 
     def on_timer(self) -> None:
         now = self._apply_user_flags()
@@ -268,6 +288,7 @@ class Hold:
         # A user thread writes these in the opposite order, so a release is never seen without its status.
         is_in_use, self._machine.is_block_running = self.is_in_use, self.is_block_running
         self._machine.exit_status = self._machine.exit_status or self._exit_status
+        self._machine.may_renew = not self.is_interrupted or self.is_kept_for_exit
         if now > self._timer_at + PAUSE_MS:
             self._cancel_timer()
             self._machine.on_pause(now)
@@ -278,7 +299,7 @@ class Hold:
         return now
 
     def _advance(self, now: float) -> None:
-        machine, cluster = self._machine, self._cluster
+        machine, cluster = self._machine, self.cluster
         if machine.state == LOST and self.is_in_use and machine.reason in RESTART_REASONS and not machine.tokens:
             self._reset_machine(now)
             self._cancel_calls()
@@ -304,14 +325,16 @@ class Hold:
                 if machine.state == HELD:
                     wake_at = self._release_at
                 else:
-                    cluster.releases.add(self.done, self._lock_keys())
+                    cluster.releases.add(self.done, self.lock_keys())
+            elif machine.state == HELD and not machine.may_renew:
+                wake_at = now + EXIT_CHECK_MS
             self._set_timer(min(wake_at, machine.wake_at), now)
         self._publish(now)
 
     def _try_start(self, now: float) -> float:
         """Allows the first request, unless the hold must wait for a slot or a pending release. Returns the latest time to check again."""
-        machine, cluster = self._machine, self._cluster
-        release = cluster.releases.find_blocking(self._lock_keys()) if cluster.releases.pending and not self._is_starting else None
+        machine, cluster = self._machine, self.cluster
+        release = cluster.releases.find_blocking(self.lock_keys()) if cluster.releases.pending and not self._is_starting else None
         if release:
             limit = min(max(self._wait_deadline, self._resumed_at + TRY_LOCK_MS), self._resumed_at + UNREACHABLE_MS)
             # Compare with the limit instead of the timer, which is not set before the first step.
@@ -348,9 +371,9 @@ class Hold:
         if request:
             if request.wait and machine.state == HELD and self._pool.addresses[0].is_plain:
                 self._uses_long_polls = True
-                self._cluster.long_polls.try_acquire(self)
+                self.cluster.long_polls.try_acquire(self)
             call = self._calls[request.number] = Call(self, request)
-            self._cluster.transport.send(call)
+            self.cluster.transport.send(call)
 
     def _may_long_poll(self, is_plain: bool) -> bool:
         """Returns whether the next request may be a long poll. Only plain HTTP limits them.
@@ -359,14 +382,14 @@ class Hold:
         """
         if is_plain and self._machine.state == WAITING:
             self._uses_long_polls = True
-            return self._cluster.long_polls.try_acquire(self)
+            return self.cluster.long_polls.try_acquire(self)
         if self._uses_long_polls:
             self._release_long_poll_slot()
-        return not is_plain or self._cluster.long_polls.has_capacity
+        return not is_plain or self.cluster.long_polls.has_capacity
 
     def _release_long_poll_slot(self) -> None:
         self._uses_long_polls = False
-        self._cluster.long_polls.release(self)
+        self.cluster.long_polls.release(self)
 
     def _cancel_calls(self) -> None:
         """Cancels the calls that the state machine no longer tracks."""
@@ -375,7 +398,7 @@ class Hold:
             if call.abort:
                 call.abort(call)
 
-    def _lock_keys(self) -> Sequence[Hashable]:
+    def lock_keys(self) -> Sequence[Hashable]:
         namespace = self._fields.get("namespace", "default")
         return [(namespace, name) for name in self._names]
 
@@ -397,7 +420,7 @@ class Hold:
             return self._notice_at
         if self._machine.has_response or self._machine.failure:
             own = self._find_own_holder(now)
-            if claim_notice(self._cluster, is_self_wait=own is not None):
+            if claim_notice(self.cluster, is_self_wait=own is not None):
                 self._notice_at = math.inf
                 self._notice_task = self._engine.loop.create_task(self._explain_wait(own))
         return math.inf
@@ -410,21 +433,21 @@ class Hold:
         elif own:
             causes.append(f"held by {own._fields['owner']}: this process already holds it ({OWN_PROCESS_HINT})")
         elif not causes:
-            holders = await describe_holders(self._cluster, self._fields.get("namespace"), self._names)
+            holders = await describe_holders(self.cluster, self._fields.get("namespace"), self._names)
             causes.append(f"{holders or 'queued'} (use timeout=0 to fail instead)")
         self.notice = f"waiting for {self}: {'; '.join(causes)}"
         self.notice_ready.set()
 
     def _find_own_holder(self, now: float) -> Optional[Hold]:
         """Returns a hold of this process that has had one of these locks since before this request, which may be nested in its work."""
-        cluster = self._cluster
+        cluster = self.cluster
         if cluster.holders_listed_at < max(self.created_at, now - NOTICE_AFTER_S * 1000):
             cluster.holders, cluster.holders_listed_at = {}, now
             for other in self._engine.holds:
-                if isinstance(other, Hold) and other._cluster is cluster and other._machine.state == HELD:
-                    for key in other._lock_keys():
+                if isinstance(other, Hold) and other.cluster is cluster and other._machine.state == HELD:
+                    for key in other.lock_keys():
                         cluster.holders.setdefault(key, []).append(other)
-        holders = (other for key in self._lock_keys() for other in cluster.holders.get(key, ()) if isinstance(other, Hold))
+        holders = (other for key in self.lock_keys() for other in cluster.holders.get(key, ()) if isinstance(other, Hold))
         earlier = [other for other in holders if other.granted_at <= self.created_at and other.state() == HELD]
         return min(earlier, key=lambda other: other.acquirer != self.acquirer, default=None)
 
@@ -432,7 +455,7 @@ class Hold:
         self._cancel_timer()
         self._engine.unregister(self)
         if self.is_background_release:
-            self._cluster.releases.remove(self.done)
+            self.cluster.releases.remove(self.done)
 
     def _publish(self, now: float) -> None:
         machine = self._machine

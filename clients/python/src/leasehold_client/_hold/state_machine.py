@@ -52,7 +52,9 @@ class StateMachine:
         self.local_deadline = -math.inf
         self._max_hold, self._max_hold_ends_at = max_hold, math.inf
         self.is_lapsing = False
-        """Whether the maximum hold has passed, and the work may still be running. No request is sent until `release`."""
+        """Whether the hold has ended without a renewal, and the work may still be running. No request is sent until `release`."""
+        self.may_renew = True
+        """Whether a held lock is renewed. If not, it lapses at the local deadline."""
         self.is_block_running = False
         """Whether a `with` block is using the locks. The release after a loss does not wait for its end, and must report a failure."""
         self.exit_status = 0
@@ -136,6 +138,8 @@ class StateMachine:
     @property
     def _next_send_at(self) -> float:
         """When the next request is due."""
+        if self.state == HELD and not self.may_renew:
+            return math.inf
         if self._last_completed is None:
             if not self.may_start or self.is_lapsing:
                 return math.inf
@@ -166,7 +170,7 @@ class StateMachine:
         """Marks a held lock as expired. Once the user has observed the expiry, it is final, even if a renewal has succeeded since."""
         if self.state == HELD:
             self._end(LOST, self.expiry_reason, now)
-            self.is_lapsing = self.reason == MAX_HOLD
+            self.is_lapsing = self.reason == MAX_HOLD or not self.may_renew
 
     def lose(self, response: Mapping[str, object], now: float) -> None:
         """Ends a hold that the cluster has already removed."""

@@ -1,0 +1,180 @@
+"""The rule for an exit, in the endings that only Python has. The client suite covers the others."""
+
+import asyncio
+import importlib.util
+import os
+import signal
+import subprocess
+import sys
+import threading
+import unittest
+
+import dev_node
+from leasehold_client import AsyncLocks, LockLost, Locks
+from support import TIMEOUT_S, run_program, wait_until
+
+PRELUDE = """
+import asyncio, atexit, gc, os, signal, sys, threading, time
+from concurrent.futures import ThreadPoolExecutor
+late_handlers = []
+atexit.register(lambda: [handler() for handler in late_handlers])
+from leasehold_client import AsyncLocks, Locks
+address, name = sys.argv[1:]
+signal.signal(signal.SIGINT, signal.default_int_handler)
+
+def start_idle_thread():
+    threading.Thread(target=threading.Event().wait, daemon=True).start()
+"""
+SHORT_TTL_S = 3
+# The signal must follow `submit`: a pool that is interrupted while it starts a thread blocks the exit forever.
+POOL_PROGRAM = f"""
+with Locks(address).lock(name, ttl={SHORT_TTL_S}):
+    work = ThreadPoolExecutor().submit(sys.stdin.readline)
+    print("working", flush=True)
+    work.result()
+"""
+TASK_PROGRAM = f"""
+async def main():
+    async with AsyncLocks(address).lock(name, ttl={SHORT_TTL_S}):
+        work = asyncio.get_running_loop().run_in_executor(None, sys.stdin.readline)
+        print("working", flush=True)
+        await work
+
+asyncio.run(main())
+"""
+DAEMON_PROGRAM = """
+gc.disable()
+start_idle_thread()
+with Locks(address).lock(name, ttl=600):
+    sys.exit()
+"""
+QUEUED_THREAD_PROGRAM = """
+locks = Locks(address, ttl=600)
+with locks.lock(name):
+    threading.Thread(target=locks.lock(name).acquire).start()
+    while not locks.get(name).waiter_count:
+        time.sleep(0.01)
+    sys.exit()
+"""
+FORK_PROGRAM = """
+def fork():
+    if os.fork():
+        os.wait()
+        os._exit(0)
+
+late_handlers.append(fork)
+"""
+# The address stops responding: the new connection of the last release goes to a listener that never accepts it.
+HUNG_NODE_PROGRAM = """
+import socket
+from leasehold_client._connection.dialer import Dialer
+listener = socket.create_server(("127.0.0.1", 0))
+
+def hang():
+    for dialer in (item for item in gc.get_objects() if isinstance(item, Dialer)):
+        dialer.address = socket.AF_INET, listener.getsockname()
+    sys.stderr.close()
+
+late_handlers.append(hang)
+"""
+GEVENT_PROGRAM = "from gevent import monkey; monkey.patch_all()\n" + PRELUDE + "with Locks(address).lock(name, ttl=600): sys.exit()"
+
+
+class ExitTest(unittest.TestCase):
+    def setUp(self) -> None:
+        self.address, self.name = dev_node.address(), self.id()
+        self.locks = Locks(self.address)
+
+    def is_free(self) -> bool:
+        return self.locks.get(self.name).is_free
+
+    def assert_renewed_until_the_worker_ends(self, program: str) -> None:
+        command = [sys.executable, "-c", PRELUDE + program, self.address, self.name]
+        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        assert process.stdout
+        self.addCleanup(process.kill)
+        self.assertEqual(process.stdout.readline(), "working\n")
+        process.send_signal(signal.SIGINT)
+        self.assertFalse(self.locks.lock(self.name, timeout=2 * SHORT_TTL_S).acquire())
+        process.communicate(timeout=TIMEOUT_S)
+        self.assertTrue(self.is_free())
+
+    def test_ctrl_c_keeps_the_lock_until_the_pool_has_ended(self) -> None:
+        self.assert_renewed_until_the_worker_ends(POOL_PROGRAM)
+
+    def test_ctrl_c_keeps_the_lock_until_the_thread_of_a_task_has_ended(self) -> None:
+        self.assert_renewed_until_the_worker_ends(TASK_PROGRAM)
+
+    def test_lock_is_released_once_daemon_threads_have_been_stopped(self) -> None:
+        result = run_program(PRELUDE + DAEMON_PROGRAM, self.address.replace("127.0.0.1", "localhost"), self.name)
+        self.assertEqual((result.stderr, self.is_free()), ("", True))
+
+    def test_thread_that_waits_for_the_kept_lock_does_not_block_the_exit(self) -> None:
+        self.assertIn("the program is exiting", run_program(PRELUDE + QUEUED_THREAD_PROGRAM, self.address, self.name).stderr)
+        self.assertTrue(self.is_free())
+
+    @unittest.skipIf(not hasattr(os, "fork") or sys.version_info[:2] == (3, 12), "this Python cannot fork in an exit handler")
+    def test_child_that_is_forked_during_the_exit_releases_nothing(self) -> None:
+        run_program(PRELUDE + FORK_PROGRAM + DAEMON_PROGRAM, self.address, self.name)
+        self.assertFalse(self.is_free())
+
+    def test_unconfirmed_release_is_reported_without_logging(self) -> None:
+        result = run_program(PRELUDE + HUNG_NODE_PROGRAM + DAEMON_PROGRAM, self.address, self.name)
+        self.assertRegex(result.stderr, f"^leasehold: exiting without releasing {self.name}, .*no node has confirmed its release\n$")
+
+    def test_exit_under_gevent_leaves_the_lock_to_expire(self) -> None:
+        if not importlib.util.find_spec("gevent"):
+            dev_node.skip_loudly("the Python client is not tested with gevent: run tests/programs/install")
+        self.assertIn("another greenlet", run_program(GEVENT_PROGRAM, self.address, self.name).stderr)
+        self.assertFalse(self.is_free())
+
+
+class CaughtInterruptTest(unittest.TestCase):
+    """The program goes on after the interrupt, with a second thread."""
+
+    def setUp(self) -> None:
+        self.locks, self.name = Locks(dev_node.address(), ttl=600), self.id()
+        stopped = threading.Event()
+        thread = threading.Thread(target=stopped.wait)
+        thread.start()
+        self.addCleanup(thread.join)
+        self.addCleanup(stopped.set)
+
+    def is_free(self) -> bool:
+        return self.locks.get(self.name).is_free
+
+    def test_lock_is_lost_and_stays_held_until_it_is_released(self) -> None:
+        for error in KeyboardInterrupt, SystemExit:
+            for reentrant in False, True:
+                with self.assertRaises(error), self.locks.lock(self.name, reentrant=reentrant) as lock:
+                    raise error
+                self.assertTrue(lock.lost.is_set())
+                self.assertRaisesRegex(LockLost, "its block was interrupted", lock.check)
+                self.assertFalse(self.locks.lock(self.name, timeout=0, reentrant=reentrant).acquire())
+                lock.release()
+                self.assertTrue(self.is_free())
+
+    def test_lock_of_an_exited_thread_expires(self) -> None:
+        thread = threading.Thread(target=self.locks.lock(self.name, ttl=SHORT_TTL_S)(lambda: sys.exit()))
+        with self.locks.watch(self.name) as events:
+            thread.start()
+            thread.join()
+            self.assertEqual([next(events).type for _ in range(2)], ["granted", "expired"])
+
+    def test_interrupt_of_an_inner_block_leaves_the_release_to_the_outer_one(self) -> None:
+        with self.locks.lock(self.name, reentrant=True) as outer:
+            with self.assertRaises(KeyboardInterrupt), self.locks.lock(self.name, reentrant=True):
+                raise KeyboardInterrupt
+            outer.check()
+        self.assertTrue(self.is_free())
+
+    def test_task_that_the_program_cancels_releases_at_once(self) -> None:
+        async def work() -> None:
+            async with AsyncLocks(dev_node.address(), ttl=600).lock(self.name):
+                task = asyncio.current_task()
+                assert task
+                task.cancel()
+                await asyncio.Event().wait()
+
+        self.assertRaises(asyncio.CancelledError, asyncio.run, work())
+        wait_until(self.is_free)
