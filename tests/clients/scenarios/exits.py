@@ -78,7 +78,7 @@ def stops_other_threads(trial: Trial, way: str) -> bool:
 
 
 async def running_work(trial: Trial, way: str) -> None:
-    """The work ignores every request to stop. A plain handle may be in use on its thread, too."""
+    """The work ignores every request to stop, so only a runtime that stops its thread frees the locks."""
     cluster, _, driver = await one_node(trial)
     holds = await driver.run(trial.unique("running")), await driver.acquire(trial.unique("handle"))
     for hold in holds:
@@ -86,6 +86,18 @@ async def running_work(trial: Trial, way: str) -> None:
     await leave(trial, driver, way)
     for hold in holds:
         await require_successor(cluster, hold, has_lock=stops_other_threads(trial, way))
+
+
+async def running_work_with_tls(trial: Trial) -> None:
+    """A release after the runtime has stopped the client's own threads needs a new connection, with TLS and the token."""
+    cluster = await trial.cluster(secure=True)
+    await trial.set_token(cluster)
+    trial.set_ca(cluster.ca)
+    driver = await trial.driver(trial.address(cluster.nodes[0]))
+    work = await driver.run(trial.unique("secure"))
+    await cluster.hold(work.lock)
+    await leave(trial, driver, "call")
+    await require_successor(cluster, work, has_lock=stops_other_threads(trial, "call"))
 
 
 async def past_max_hold(trial: Trial, way: str) -> None:
@@ -199,5 +211,6 @@ SCENARIOS = [
     # The block may occupy the thread that reads the commands, so only a signal can stop it.
     Scenario("exit-sigterm-interrupted-block", partial(worker_outlasts_stop, way="sigterm", verb="delegate"), ALL_APIS),
     *(Scenario(f"exit-{way}-{name}", partial(play, way=way), ALL_APIS) for name, play in PLAYS.items() for way in WAYS),
+    Scenario("exit-call-with-tls", running_work_with_tls, ALL_APIS),
     Scenario("exit-call-past-max-hold", partial(past_max_hold, way="call"), ALL_APIS),
 ]
