@@ -47,7 +47,12 @@ def print(*_, **__):
             time.sleep(0.01)
         time.sleep(1)
 "#;
-const TYPESCRIPT_WORK: &str = "globalThis.fetch = () => new Promise(() => {});\n";
+/// Makes `fetch` the work. It continues for a second after the signal.
+const TYPESCRIPT_WORK: &str = r#"
+import { execFile } from "node:child_process";
+const work = "trap '' INT TERM; exec flock -F working sh -c 'until [ -e signaled ]; do sleep 0.02; done; sleep 1'";
+globalThis.fetch = () => new Promise((resolve) => execFile("sh", ["-c", work], () => resolve(new Response())));
+"#;
 const MAIN_TF: &str = r#"
 resource "terraform_data" "subnet" {
   provisioner "local-exec" {
@@ -60,10 +65,10 @@ fn is_working(home: &Path) -> bool {
     File::open(home.join("working")).is_ok_and(|file| flock(file, FlockOperation::NonBlockingLockShared).is_err())
 }
 
-/// Runs `program` under `wrapper`, and with SIGINT at its default, which a background job would inherit as ignored.
-fn wrap(wrapper: &[&str], program: &Command) -> Command {
+/// Runs `program` with SIGINT at its default, which a background job would inherit as ignored.
+fn wrap(program: &Command) -> Command {
     let mut command = Command::new("env");
-    command.arg("--default-signal=INT").args(wrapper).arg(program.get_program()).args(program.get_args());
+    command.arg("--default-signal=INT").arg(program.get_program()).args(program.get_args());
     command.envs(program.get_envs().filter_map(|(name, value)| Some((name, value?))));
     command
 }
@@ -93,17 +98,16 @@ fn shell_command(text: &str, home: &Path) -> Result<Option<Command>> {
     }
     let mut shell = Command::new("sh");
     shell.args(["-c", &format!("export HOME=$PWD PATH=$PWD:$PATH; {line}")]);
-    Ok(Some(wrap(&[], &shell)))
+    Ok(Some(wrap(&shell)))
 }
 
 fn command(language: &str, text: &str, home: &Path) -> Result<Option<Command>> {
     Ok(match language {
         "python" => {
             let modules: Vec<_> = ["apscheduler", "opentelemetry"].into_iter().filter(|it| text.contains(it)).collect();
-            programs::python_command(&format!("{PYTHON_WORK}{text}"), &modules, home)?.map(|python| wrap(&[], &python))
+            programs::python_command(&format!("{PYTHON_WORK}{text}"), &modules, home)?.map(|python| wrap(&python))
         }
-        "ts" => programs::typescript_command(&format!("{TYPESCRIPT_WORK}{text}"), home)?
-            .map(|node| wrap(&["flock", "-F", "working"], &node)),
+        "ts" => programs::typescript_command(&format!("{TYPESCRIPT_WORK}{text}"), home)?.map(|node| wrap(&node)),
         _ => shell_command(text, home)?,
     })
 }
