@@ -82,7 +82,7 @@ final class Handle {
             default -> millis(words[4]);
         };
         if (words[0].equals("run")) {
-            spawn(() -> reportResult("done", () -> request.run(this::work)));
+            spawn(() -> reportResult("done", () -> runAndRelease(request)));
         } else if (task.isPresent()) {
             executor = client.tasks.computeIfAbsent(
                     task.get(), key -> Executors.newSingleThreadExecutor(Handle::newThread));
@@ -198,6 +198,18 @@ final class Handle {
         }
         release = reentrant::unlock;
         onHeld(reentrant.held());
+    }
+
+    /** A block that throws after a stop keeps its lock. This work leaves nothing running, so it can be released. */
+    private void runAndRelease(LockRequest request) throws IOException, InterruptedException {
+        try {
+            request.run(this::work);
+        } catch (LockLostException lost) {
+            if (lock != null) {
+                lock.close();
+            }
+            throw lost;
+        }
     }
 
     private void work(HeldLock held) throws IOException {

@@ -239,14 +239,20 @@ public final class HeldLock implements AutoCloseable {
         if (!Cancellations.isCancellation(error, isCancelled || isStopRequested)) {
             handle.markFailed();
         }
-        // Code may translate the interrupt into an exception without a cause. The cleared flag shows that it arrived.
-        boolean isInterrupted = Cancellations.isCancellation(error, isStopRequested)
-                || handle.interrupter.hasInterruptedCurrentThread()
-                        && !Thread.currentThread().isInterrupted();
+        // Code may translate an interrupt into an exception without a cause, and may or may not restore the flag. After
+        // the client's own interrupt, every exception therefore counts.
+        boolean isInterrupted = isInterruptedByStop()
+                || Cancellations.isCancellation(error, true)
+                || Thread.currentThread().isInterrupted();
         // Another shutdown hook, such as Spring's, may interrupt the task before this client signals the stop.
         if (isInterrupted && (isStopRequested || HoldHandle.isJvmExiting())) {
             interruptedTaskThread = Thread.currentThread();
         }
+    }
+
+    /** This lock's interrupt need not have been sent yet: that of a nested block's lock ends this block, too. */
+    private boolean isInterruptedByStop() {
+        return handle.isStopRequested() && handle.interrupter.isArmedForCurrentThread();
     }
 
     /** Returns, only once, whether the current thread is leaving a block that a shutdown has interrupted. */
@@ -255,7 +261,7 @@ public final class HeldLock implements AutoCloseable {
             interruptedTaskThread = null;
             return true;
         }
-        return !isTaskOutcomeKnown && handle.interrupter.hasInterruptedCurrentThread() && handle.isStopRequested();
+        return !isTaskOutcomeKnown && isInterruptedByStop();
     }
 
     private void close(Duration delay) {

@@ -165,8 +165,7 @@ public final class LockRequest {
      * stops because the client is closing, has not failed.
      *
      * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. Work that then returns releases the lock at
-     * once. Work that the interrupt or {@link HeldLock#check} ends with an exception leaves the lock to expire, unless
-     * no other thread is running.
+     * once. Work that then throws any exception leaves the lock to expire, unless no other thread is running.
      *
      * @throws LockLostException if the lock was lost before the work finished; any exception from the work is the cause
      * @throws InterruptedException if the thread is interrupted for another reason

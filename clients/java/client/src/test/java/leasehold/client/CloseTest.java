@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.io.IOException;
-import java.io.InterruptedIOException;
 import java.time.Duration;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
@@ -87,9 +86,28 @@ class CloseTest {
                 () -> request.run(lock -> {
                     assertThrows(InterruptedException.class, () -> awaitInterruptByClose(lock));
                     Thread.currentThread().interrupt();
-                    throw new InterruptedIOException();
+                    throw new IllegalStateException("stopped");
                 }));
         assertHeldUntilClosed(started.get());
+    }
+
+    /** The first interrupt unwinds all the blocks, while the close is still signaling the other locks. */
+    @Test
+    void nestedBlocksKeepAllLocks() throws Exception {
+        int depth = 200;
+        assertThrows(LockLostException.class, () -> runNested(depth));
+        assertEquals(
+                depth, observer.list(name).stream().filter(LockInfo::isHeld).count());
+    }
+
+    private void runNested(int depth) throws InterruptedException {
+        locks.exclusive(name + "-" + depth).ttl(Duration.ofHours(1)).run(lock -> {
+            if (depth > 1) {
+                runNested(depth - 1);
+            } else {
+                awaitInterruptByClose(lock);
+            }
+        });
     }
 
     @Test

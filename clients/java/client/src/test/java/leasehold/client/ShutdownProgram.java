@@ -132,7 +132,14 @@ final class ShutdownProgram {
                     }
                 };
                 Runtime.getRuntime().addShutdownHook(new Thread(interrupt, "SpringContextShutdownHook"));
-                locks.run("orders", held -> awaitJob());
+                locks.run("orders", held -> {
+                    try {
+                        awaitJob();
+                    } catch (InterruptedException stop) {
+                        main.interrupt();
+                        throw new IllegalStateException("stopped");
+                    }
+                });
             }
             case "endless-try" -> {
                 try (var held = lock.interruptOnLoss()) {

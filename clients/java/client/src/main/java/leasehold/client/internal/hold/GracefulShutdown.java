@@ -42,13 +42,13 @@ public final class GracefulShutdown implements Runnable {
             engine.shutDown();
             releaseIfOnlyThread(HoldHandle::releaseAtExit);
             // A thread with a plain handle may finish its own work undisturbed during the grace period.
-            openHolds(hold -> hold.hasTask() || !hasRunningHolder(hold)).forEach(HoldHandle::stopWork);
+            HoldHandle.stopWork(openHolds(hold -> hold.hasTask() || !hasRunningHolder(hold)));
             awaitRelease(hold -> !hasCloseWaited || hold.outlivesClient(), HoldHandle::releaseAtExit);
         } catch (InterruptedException interrupted) {
             // Treat an interrupt as a request to skip the rest of the grace period.
         }
         engine.rejectRequests();
-        engine.holds().forEach(HoldHandle::stopWork);
+        HoldHandle.stopWork(openHolds(hold -> true));
         engine.awaitPendingReleases();
         reportUnreleased();
     }
@@ -61,7 +61,7 @@ public final class GracefulShutdown implements Runnable {
         Consumer<HoldHandle> release = isExiting ? HoldHandle::releaseAtExit : HoldHandle::abandon;
         Predicate<HoldHandle> endsWithClient = hold -> !(hold.outlivesClient() && hasRunningHolder(hold));
         releaseIfOnlyThread(release);
-        openHolds(endsWithClient).forEach(HoldHandle::stopWork);
+        HoldHandle.stopWork(openHolds(endsWithClient));
         try {
             awaitRelease(endsWithClient, release);
             hasCloseWaited = isExiting;

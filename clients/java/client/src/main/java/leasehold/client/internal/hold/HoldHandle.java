@@ -307,10 +307,17 @@ public final class HoldHandle {
 
     /** Reports a loss to the holder, so that its work stops. The locks stay held until the holder closes them. */
     void stopWork() {
-        if (isOpen()) {
-            isAbandoned = true;
-            reportLoss();
-        }
+        stopWork(List.of(this));
+    }
+
+    /**
+     * Marks all holds before it interrupts any thread. One interrupt unwinds all nested blocks of a thread, and a block
+     * whose hold is not marked yet would release its locks.
+     */
+    static void stopWork(List<HoldHandle> holds) {
+        var open = holds.stream().filter(HoldHandle::isOpen).toList();
+        open.forEach(hold -> hold.isAbandoned = true);
+        open.forEach(HoldHandle::reportLoss);
     }
 
     /** Releases the locks or cancels the wait, and reports the loss to the holder. */

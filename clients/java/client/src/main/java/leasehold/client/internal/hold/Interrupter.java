@@ -17,9 +17,8 @@ public final class Interrupter {
         return thread != null;
     }
 
-    /** Returns whether this object has interrupted the current thread, and is still armed. */
-    public synchronized boolean hasInterruptedCurrentThread() {
-        return isSent && thread == Thread.currentThread();
+    public synchronized boolean isArmedForCurrentThread() {
+        return thread == Thread.currentThread();
     }
 
     synchronized void trigger() {
@@ -35,7 +34,7 @@ public final class Interrupter {
      * that it does not leak into unrelated work.
      */
     public synchronized void disarm() {
-        if (hasInterruptedCurrentThread()) {
+        if (isSent && isArmedForCurrentThread()) {
             Thread.interrupted();
         }
         thread = null;
