@@ -77,6 +77,25 @@ def hang():
 
 late_handlers.append(hang)
 """
+# The first failed check unwinds all the blocks, while the exit may still be stopping the other locks.
+NESTED_PROGRAM = """
+from contextlib import ExitStack
+locks, is_working = Locks(address, ttl=600), threading.Event()
+
+def work():
+    with ExitStack() as stack:
+        held = [stack.enter_context(locks.lock(f"{name}-{number}")) for number in range(200)]
+        is_working.set()
+        while True:
+            for lock in held:
+                lock.check()
+
+sys.setswitchinterval(1e-6)
+start_idle_thread()
+threading.Thread(target=work, daemon=True).start()
+is_working.wait()
+late_handlers.append(lambda: os._exit(0))
+"""
 GEVENT_PROGRAM = "from gevent import monkey; monkey.patch_all()\n" + PRELUDE + "with Locks(address).lock(name, ttl=600): sys.exit()"
 
 
@@ -108,6 +127,10 @@ class ExitTest(unittest.TestCase):
     def test_lock_is_released_once_daemon_threads_have_been_stopped(self) -> None:
         result = run_program(PRELUDE + DAEMON_PROGRAM, self.address.replace("127.0.0.1", "localhost"), self.name)
         self.assertEqual((result.stderr, self.is_free()), ("", True))
+
+    def test_nested_blocks_keep_all_their_locks(self) -> None:
+        run_program(PRELUDE + NESTED_PROGRAM, self.address, self.name)
+        self.assertEqual(sum(not info.is_free for info in self.locks.list(self.name)), 200)
 
     def test_thread_that_waits_for_the_kept_lock_does_not_block_the_exit(self) -> None:
         self.assertIn("the program is exiting", run_program(PRELUDE + QUEUED_THREAD_PROGRAM, self.address, self.name).stderr)
@@ -153,6 +176,23 @@ class CaughtInterruptTest(unittest.TestCase):
                 self.assertFalse(self.locks.lock(self.name, timeout=0, reentrant=reentrant).acquire())
                 lock.release()
                 self.assertTrue(self.is_free())
+
+    def test_exception_that_replaces_the_interrupt_keeps_the_lock(self) -> None:
+        with self.assertRaises(RuntimeError), self.locks.lock(self.name) as lock:
+            try:
+                raise KeyboardInterrupt
+            except KeyboardInterrupt:
+                raise RuntimeError("stopped") from None
+        self.assertFalse(self.is_free())
+        lock.release()
+
+    def test_lock_object_can_be_entered_again(self) -> None:
+        lock = self.locks.lock(self.name, ttl=SHORT_TTL_S)
+        with self.assertRaises(KeyboardInterrupt), lock:
+            first_token = lock.token
+            raise KeyboardInterrupt
+        with lock:
+            self.assertGreater(lock.token, first_token)
 
     def test_lock_of_an_exited_thread_expires(self) -> None:
         thread = threading.Thread(target=self.locks.lock(self.name, ttl=SHORT_TTL_S)(lambda: sys.exit()))

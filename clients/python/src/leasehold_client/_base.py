@@ -231,7 +231,7 @@ class BaseLock:
         hold = self._hold
         if hold and (not self._reentry or self._reentry.is_outermost(self._handle)):
             hold.end_block(is_failure(error, is_exiting=hold.is_stopped))
-        if not (hold and is_interrupt(error, is_exiting=hold.is_stopped) and has_other_application_threads()):
+        if not (hold and is_interrupt(error, is_exiting=hold.is_exiting) and has_other_application_threads()):
             return True
         if not hold.is_in_use or hold.is_inherited or (self._reentry and self._reentry.is_shared(self._handle)):
             return True

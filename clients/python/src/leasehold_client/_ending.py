@@ -6,7 +6,7 @@ import asyncio
 import sys
 import threading
 from types import FrameType
-from typing import Callable, Optional
+from typing import Callable, Dict, Iterable, Optional
 
 from .errors import LockLost
 
@@ -25,15 +25,32 @@ def is_failure(error: Optional[BaseException], is_exiting: bool) -> bool:
 
 
 def is_interrupt(error: Optional[BaseException], is_exiting: bool) -> bool:
-    """Returns whether a shutdown has ended the block, as opposed to the block's own work or its caller."""
-    if error is None:
-        return False
+    """Returns whether a shutdown has ended the block, as opposed to the block's own work or its caller.
+
+    A handler or a failed cleanup may have replaced the interrupt with another exception, so all that led to `error` count.
+    """
+    return any(_is_shutdown_signal(part, is_exiting) for part in _related_errors(error))
+
+
+def _related_errors(error: Optional[BaseException]) -> Iterable[BaseException]:
+    """Returns `error` with its causes, contexts and group members. They can form a cycle."""
+    found: Dict[int, BaseException] = {}
+    pending = [error]
+    while pending:
+        part = pending.pop()
+        if part is not None and id(part) not in found:
+            found[id(part)] = part
+            pending += part.__cause__, part.__context__
+            if any(base.__name__ == "BaseExceptionGroup" for base in type(part).__mro__):  # Python 3.9 and 3.10 have only a backport.
+                pending += getattr(part, "exceptions", ())
+    return found.values()
+
+
+def _is_shutdown_signal(error: BaseException, is_exiting: bool) -> bool:
     if isinstance(error, LockLost):
         return is_exiting and error.reason == "released"
     if isinstance(error, asyncio.CancelledError):
         return _is_runner_shutting_down()
-    if any(base.__name__ == "BaseExceptionGroup" for base in type(error).__mro__):  # Python 3.9 and 3.10 have only a backport.
-        return any(is_interrupt(part, is_exiting) for part in getattr(error, "exceptions", ()))
     return isinstance(error, (KeyboardInterrupt, SystemExit))
 
 

@@ -133,6 +133,11 @@ class Hold:
         return self.was_granted and not self.is_removed and not self.cluster.transport.is_in_memory
 
     @property
+    def is_exiting(self) -> bool:
+        """Whether the exit has stopped this hold, or is about to. The failed check of another hold can end this one's block first."""
+        return self.is_stopped or self._engine.is_exiting
+
+    @property
     def is_kept_for_exit(self) -> bool:
         """Whether the block was interrupted, and the program is now exiting."""
         return self.is_interrupted and self.is_in_use and (self.is_stopped or self._has_exit_begun())
