@@ -244,8 +244,8 @@ public final class HeldLock implements AutoCloseable {
         boolean isInterrupted = isInterruptedByStop()
                 || Cancellations.isCancellation(error, true)
                 || Thread.currentThread().isInterrupted();
-        // Another shutdown hook, such as Spring's, may interrupt the task before this client signals the stop.
-        if (isInterrupted && (isStopRequested || HoldHandle.isJvmExiting())) {
+        // The task may end before this lock is signaled: by a nested block's check, or by another hook's interrupt.
+        if (isInterrupted && (isStopRequested || engine.isClosed() || HoldHandle.isJvmExiting())) {
             interruptedTaskThread = Thread.currentThread();
         }
     }
