@@ -5,6 +5,7 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
 use leasehold_cli_support::os::{self, Process};
+use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitStatus, getpgid, kill_process, kill_process_group};
 use rustix::termios::tcgetpgrp;
 
@@ -99,7 +100,11 @@ impl RunningJob {
     pub(crate) fn perform(&mut self, action: Action<Process>) {
         match action {
             Action::Report(report) => self.reports.send(&report),
-            Action::SignalCommand(signal) => _ = kill_process(self.command_pid, signal),
+            Action::SignalCommand(signal) => {
+                if kill_process(self.command_pid, signal) == Err(Errno::PERM) {
+                    notices::report_denied_stop(self.command_pid);
+                }
+            }
             Action::SignalGroup(signal) => _ = kill_process_group(self.command_pid, signal),
             Action::Signal(process, signal) => _ = process.send_signal(signal),
             Action::TerminateAll => {

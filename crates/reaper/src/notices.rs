@@ -4,7 +4,7 @@ use std::io;
 
 use leasehold_cli_support::os::Process;
 use leasehold_cli_support::output::{print_notice, sanitize};
-use rustix::process::test_kill_process;
+use rustix::process::{Pid, test_kill_process};
 
 const REPORTED_PROCESSES_MAX: usize = 5;
 
@@ -23,6 +23,14 @@ pub(crate) fn report_stopping_processes(processes: io::Result<Vec<Process>>) {
     if let Some(names) = format_names(processes) {
         print_notice(&format!("leasehold: the command has stopped; keeping the lock until these exit: {names}"));
     }
+}
+
+/// Shows why a stop has no effect.
+pub(crate) fn report_denied_stop(command: Pid) {
+    print_notice(&format!(
+        "leasehold: no permission to stop the command ({}), which keeps the lock until it exits: end it as root",
+        command.as_raw_nonzero()
+    ));
 }
 
 /// Shows why `leasehold lock` has not exited after SIGKILL.

@@ -212,3 +212,12 @@ fn sigint_is_a_stop_if_the_command_exits_with_130() {
     job.wrapper.read_line_containing(WAITING_NOTICE);
     assert_eq!(job.finish(), (1, 130));
 }
+
+#[test]
+fn suspended_child_is_resumed_to_handle_the_stop() {
+    let script = "env --default-signal sh -c \"$0\" & wait";
+    let job = Job::start(&format!("lock a -- sh -c '{script}' 'echo ready $$; exec sleep 1000'"));
+    kill_process(Pid::from_raw(job.pid).unwrap(), Signal::STOP).unwrap();
+    job.wrapper.signal(Signal::INT);
+    assert_eq!((job.wrapper.wait().code, is_alive(job.pid)), (130, false));
+}

@@ -65,7 +65,11 @@ fn process_that_cannot_be_killed_keeps_the_lock() {
         let line = format!("{WITHOUT_CAP_KILL} leasehold lock {name} --ttl 3s {flags} -- {OTHER_USERS_JOB}");
         let (mut wrapper, pid) = start(&cluster, &line);
         match name {
-            "killed-wrapper" => wrapper.signal(Signal::KILL),
+            "killed-wrapper" => {
+                wrapper.signal(Signal::TERM);
+                wrapper.read_line_containing(&format!("no permission to stop the command ({pid})"));
+                wrapper.signal(Signal::KILL);
+            }
             "killed-reaper" => kill(child_pids(wrapper.pid())[0]),
             _ => {}
         }

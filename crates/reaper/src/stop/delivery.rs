@@ -77,15 +77,19 @@ impl<P: Copy + Eq + std::hash::Hash> Deliveries<P> {
     /// Sends SIGTERM to each process whose parent has ended, unless SIGTERM or the `fatal` signal that ended the
     /// command has reached it. Any other signal was a reload or a dump.
     pub(super) fn signal_orphans(&mut self, fatal: Option<Signal>, job: &impl Job<P>) -> Vec<Action<P>> {
-        let mut orphans = job.orphans();
-        for (_, reached) in self.reached.iter().filter(|(sent, _)| *sent == Signal::TERM || Some(*sent) == fatal) {
-            orphans.retain(|orphan| !reached.contains(orphan));
+        let is_stop = |signal: Signal| signal == Signal::TERM || Some(signal) == fatal;
+        let mut actions = Vec::new();
+        for orphan in job.orphans() {
+            let is_reached = self.reached.iter().any(|(sent, reached)| is_stop(*sent) && reached.contains(&orphan));
+            if !is_reached {
+                self.processes_reached_by(Signal::TERM).insert(orphan);
+                actions.push(Action::Signal(orphan, Signal::TERM));
+            }
+            // A suspended process handles its signal, whoever has sent it, only after SIGCONT.
+            if self.processes_reached_by(Signal::CONT).insert(orphan) {
+                actions.push(Action::Signal(orphan, Signal::CONT));
+            }
         }
-        self.processes_reached_by(Signal::TERM).extend(&orphans);
-        // A suspended process handles SIGTERM only after SIGCONT.
-        orphans
-            .into_iter()
-            .flat_map(|orphan| [Signal::TERM, Signal::CONT].map(|signal| Action::Signal(orphan, signal)))
-            .collect()
+        actions
     }
 }
