@@ -155,7 +155,7 @@ pub const EARLY_RELEASE_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// retained only for [`REQUEST_RETENTION_MS`], so that they cannot fill the table.
 pub const EARLY_RELEASE_CAPACITY_DIVISOR: usize = 8;
 /// The highest format level that this build can apply.
-pub const LEVEL_MAX: u32 = 8;
+pub const LEVEL_MAX: u32 = 9;
 /// The lowest format level. A new cluster starts at the highest level that all its initial members support.
 ///
 /// - Level 1: exclusive locks with their own leases
@@ -170,6 +170,7 @@ pub const LEVEL_MAX: u32 = 8;
 ///   and [`LEVEL_PATTERN_STATES`]
 /// - Level 7: [`LEVEL_REDIS_MOVES`]
 /// - Level 8: [`LEVEL_RAISE_TOKENS`] and [`LEVEL_FINISHED_MOVES`]
+/// - Level 9: [`LEVEL_ACCESS_VERSIONS`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -232,6 +233,8 @@ pub const LEVEL_REDIS_MOVES: u32 = 7;
 pub const LEVEL_RAISE_TOKENS: u32 = 8;
 /// From this level on, a move can be finished, and every namespace has room for a few records of moves.
 pub const LEVEL_FINISHED_MOVES: u32 = 8;
+/// From this level on, a change of access names the version that it read, so a delayed one is rejected.
+pub const LEVEL_ACCESS_VERSIONS: u32 = 9;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);
