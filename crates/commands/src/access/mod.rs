@@ -120,7 +120,7 @@ pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
         print_notice(if required {
             "leasehold: authentication is required: anonymous clients are rejected"
         } else {
-            "leasehold: authentication is optional: anonymous clients have full access until you run `leasehold access require on`"
+            "leasehold: authentication is optional: anonymous clients can read and acquire any lock until you run `leasehold access require on`"
         });
     })?;
     Ok(Exit::Ok)

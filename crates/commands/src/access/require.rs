@@ -96,7 +96,7 @@ pub(crate) async fn run(args: RequireArgs) -> Result<Exit, Failure> {
     let notice = if on {
         "leasehold: authentication is now required: anonymous clients are rejected"
     } else {
-        "leasehold: authentication is now optional: anonymous clients have full access"
+        "leasehold: authentication is now optional: anonymous clients can read and acquire any lock"
     };
     print_result(format, &TokenPolicyJson { required: on }, || print_notice(notice))?;
     Ok(Exit::Ok)

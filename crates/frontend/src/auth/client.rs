@@ -22,6 +22,8 @@ pub(crate) struct ClientContext {
     pub(crate) principal: Option<Principal>,
     /// Set for a client of the Redis port.
     pub(crate) redis: Option<RedisSender>,
+    /// Set for a force-release or the close of a session that the console password has authorized.
+    pub(crate) is_console_operator: bool,
 }
 
 /// Determines which quotas apply to a client.
@@ -49,7 +51,7 @@ impl QuotaClass {
 
 impl ClientContext {
     pub(crate) fn new(api: Api, address: Option<SocketAddr>, principal: Option<Principal>) -> Self {
-        Self { api, address, principal, redis: None }
+        Self { api, address, principal, redis: None, is_console_operator: false }
     }
 
     /// Every command that a Redis client can cause must be submitted with this, so that it obeys M131.

@@ -14,11 +14,12 @@ use std::time::Duration;
 use leasehold_consensus::clock::time_until;
 use leasehold_platform::{random, stop_queue};
 use leasehold_state_machine::{
-    Acquire, GrantOutcome, HolderSummary, LeaseId, RequestId, RequestView, Role, StateMachine, Wait,
+    Acquire, GrantOutcome, HolderSummary, LeaseId, Ownership, RequestId, RequestView, Role, StateMachine, Wait,
 };
 use rand::Rng;
 
 pub(super) use self::request::{Request, RequestClass};
+use super::anonymous_clients::check_caught_up;
 use super::counting::{lock_names, principal_name};
 use super::{CallHandler, CallTiming, CountedCall};
 use crate::auth::ClientContext;
@@ -74,7 +75,10 @@ impl CallHandler {
             && request.may_wait()
             && state.rate_limit(principal_name(state, client)).is_some()
             && self.node.has_unapplied_writes();
-        let is_admitted = !may_be_charged_twice && self.check_policies(state, request, class, client).is_ok();
+        let may_be_foreign =
+            self.is_confined(state, client) && state.acquire_ownership(acquire) != Ownership::NoPrincipal;
+        let is_admitted =
+            !may_be_charged_twice && !may_be_foreign && self.check_policies(state, request, class, client).is_ok();
         if !is_admitted && let Err(invalid) = check_acquire(acquire, &WIDEST_LIMITS) {
             // Name the limit that is in effect.
             check_acquire(acquire, &state.limits(&acquire.namespace))?;
@@ -161,6 +165,12 @@ impl CallHandler {
             (Policy::Limits, New, Some(new)) => Ok(check_acquire(new, &state.limits(&new.namespace))?),
             (Policy::Limits, _, Some(accepted)) => Ok(check_acquire(accepted, &WIDEST_LIMITS)?),
             (Policy::Limits, _, None) => Ok(()),
+            (Policy::Access, _, Some(acquire)) if self.is_confined(state, client) => {
+                check_access(state, request, class, client)?;
+                let target = (Some(&*acquire.namespace), lock_names(acquire).next());
+                check_caught_up(state, state.acquire_ownership(acquire))
+                    .map_err(|reason| state.lock_denial(None, reason, target).into())
+            }
             (Policy::Access, ..) => check_access(state, request, class, client),
             // `Node::submit_as` checks the level of every command. It never decreases, so it cannot affect a holder.
             (Policy::FormatLevel, ..) => Ok(()),

@@ -119,6 +119,7 @@ impl CallHandler {
         self.authorize(&client, Role::Admin, ALL_NAMESPACES, time).await?;
         let backup = self.node.backup(time.deadline()).await?.ok_or(Rejection::NotBootstrapped)?;
         client.check_role(&self.node.state(), Role::Admin, ALL_NAMESPACES)?;
+        self.check_may_administer(&client, ALL_NAMESPACES)?;
         Ok(v1::BackupResponse { text: backup.to_text() })
     }
 

@@ -4,7 +4,7 @@ use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_state_machine::{
     CloseLease, CloseLeaseOutcome, ConditionalRenew, DenialReason, LEVEL_RENEWAL_COUNTS, LeaseId, LossReason,
-    Operation, Outcome, Renew, RenewOutcome,
+    Operation, Outcome, Ownership, Renew, RenewLease, RenewOutcome,
 };
 use tokio::time::Instant;
 
@@ -35,6 +35,12 @@ impl CallHandler {
         // clients.
         let exact = leases.iter().any(|lease| lease.exact_for_token.is_some());
         let count = leases.len();
+        // The batcher shares one command among all anonymous clients, so it cannot deny one of them.
+        let may_be_foreign = {
+            let state = self.node.state();
+            self.is_confined(&state, &client)
+                && state.leases_ownership(leases.iter().map(|renewal| renewal.lease)) != Ownership::NoPrincipal
+        };
         let renewed = if exact {
             self.renew_with_exact_ttl(&Renew { leases, all_or_nothing }, time, client).await
         } else if all_or_nothing {
@@ -42,6 +48,8 @@ impl CallHandler {
             let submitted = self.submit_audited(&client, renew, time.deadline()).await;
             let outcome = submitted.and_then(SubmitOutcome::into_certain).map_err(CallError::from);
             outcome.and_then(|outcome| renewal_results(outcome, count))
+        } else if may_be_foreign {
+            Box::pin(self.renew_after_ownership_check(leases, time, client)).await
         } else {
             self.renewal_batcher.renew(client.principal, leases, time.deadline()).await
         };
@@ -84,6 +92,17 @@ impl CallHandler {
             results.push(result);
         }
         Ok(v1::RenewResponse { leases: results })
+    }
+
+    async fn renew_after_ownership_check(
+        &self,
+        leases: Vec<RenewLease>,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> RenewResult {
+        let renew = Operation::Renew(Renew { leases: leases.clone(), all_or_nothing: false });
+        self.check_ownership(&client, &renew, time.deadline()).await?;
+        self.renewal_batcher.renew(client.principal, leases, time.deadline()).await
     }
 
     /// Builds the error for a client that tried to renew another principal's lease.

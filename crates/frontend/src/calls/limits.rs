@@ -41,10 +41,7 @@ impl CallHandler {
         let change = ChangeLimits { namespace: namespace.clone(), changes: changes.clone() };
         let audit = self.begin_audit(client, AuditAction::SetLimits(change.clone()));
         let changed = async {
-            // The role of an authenticated client is checked when the command is applied.
-            if namespace.is_none() && client.principal.is_none() {
-                self.check_secret_if_set(&client)?;
-            }
+            self.check_may_administer(&client, namespace.as_deref().unwrap_or(ALL_NAMESPACES))?;
             let operation = Operation::ChangeLimits(change);
             match self.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
                 Outcome::LimitsChanged(changed) if changed.len() == changes.len() => Ok(changed),

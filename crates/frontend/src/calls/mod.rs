@@ -4,6 +4,7 @@
 //! Each kind of call has its own module, such as `acquire` or `release`. The other modules support them:
 //!
 //! - `admission` classifies requests, and applies the policies that may reject or delay them.
+//! - `anonymous_clients` confines clients without a credential to reads and their own locks.
 //! - `waits` tracks queued acquires, and describes what happens to them when the leader fails.
 //! - `cancel` cleans up after an acquire whose call was aborted.
 //! - `renewal_batcher` batches many renewals into one command.
@@ -14,6 +15,7 @@
 mod access;
 mod acquire;
 mod admission;
+mod anonymous_clients;
 mod authorization;
 mod by_owner;
 mod call_metrics;

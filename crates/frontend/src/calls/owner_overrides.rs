@@ -2,7 +2,8 @@
 //!
 //! A call submits every command through [`CallHandler::submit_audited`], which finds out by itself whether the command
 //! needs a line, so only this module uses `Node::submit_as` for a call. The streams and the acquire have their own
-//! paths, and check [`CallHandler::may_override_owner`] first.
+//! paths, and check [`CallHandler::may_override_owner`] first. The same paths deny such calls to anonymous
+//! clients (see `anonymous_clients`).
 
 use std::sync::Arc;
 
@@ -20,9 +21,13 @@ use crate::auth::audit::{AuditAction, AuditGuard};
 use crate::error::{CallError, CallResult};
 
 impl CallHandler {
-    /// Returns false if `operation` needs no audit line.
+    /// Returns false if `operation` needs neither an audit line nor a check of its owner.
     pub(crate) fn may_override_owner(&self, client: &ClientContext, operation: &Operation) -> bool {
-        self.node.state().foreign_grants(client.principal.as_ref(), operation).is_none_or(|grants| !grants.is_empty())
+        let state = self.node.state();
+        if self.is_confined(&state, client) {
+            return self.needs_ownership_check(&state, client, operation);
+        }
+        state.foreign_grants(client.principal.as_ref(), operation).is_none_or(|grants| !grants.is_empty())
     }
 
     /// This is no `async fn`, so that the future of an ordinary call does not hold the operation.
@@ -64,13 +69,16 @@ impl CallHandler {
         submitted
     }
 
-    /// Starts one audit record for each lock of another principal.
+    /// Starts one audit record for each lock of another principal, unless the client may not act on such locks.
     pub(super) async fn begin_override_audits(
         &self,
         client: &ClientContext,
         operation: &Operation,
         deadline: Instant,
     ) -> Result<Vec<(FencingToken, AuditGuard)>, SubmitError> {
+        if self.is_confined(&self.node.state(), client) {
+            return self.check_ownership(client, operation, deadline).await.map(|()| Vec::new());
+        }
         let find = || self.node.state().foreign_grants(client.principal.as_ref(), operation);
         // The grant may be in an entry that this node has not applied yet. Usually, it is the client's own.
         self.node.wait_for_own_writes(deadline).await;

@@ -1,6 +1,6 @@
 //! Redacts other clients' data from responses when tokens are required:
 //!
-//! - Lease and session ids. Whenever tokens are optional, the id is enough to wait, renew and close under that lease.
+//! - Lease and session ids. The id can be enough to wait, renew and close under that lease (M92).
 //! - The `client` field of a hold. With it, another client could pose as an actor of that process and cause false
 //!   deadlocks.
 //! - The steps of a deadlock cycle in namespaces that the client cannot read.

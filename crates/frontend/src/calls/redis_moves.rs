@@ -67,10 +67,7 @@ impl CallHandler {
         let token_min = NonZeroU64::new(message.token_min);
         let audit = self.begin_audit(client, AuditAction::SetRedisMove(record.clone(), token_min));
         let changed = async {
-            // The role of an authenticated client is checked when the command is applied.
-            if client.principal.is_none() {
-                self.check_secret_if_set(&client)?;
-            }
+            self.check_may_administer(&client, &record.namespace)?;
             let change = SetRedisMove { record, previous_version: message.previous_version };
             self.submit_for_move(Operation::SetRedisMove(Box::new(change)), time, &client).await?;
             if let Some(token_min) = token_min {

@@ -223,6 +223,7 @@ impl CallHandler {
         let force = ForceRelease { namespace, name: message.name, token, reason: message.reason };
         let audit = self.begin_audit(client, AuditAction::ForceRelease(force.clone()));
         let ended = async {
+            self.check_may_administer(&client, &force.namespace)?;
             let force = Operation::ForceRelease(force);
             let submitted = self.submit_audited(&client, force, time.deadline()).await;
             match resolve_ambiguous_release(Box::pin(self.fill_loss_reasons(&targets, submitted, time)).await?)? {

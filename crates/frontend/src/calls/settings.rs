@@ -51,10 +51,13 @@ impl CallHandler {
         let response = v1::ChangeSettingResponse { setting: Some(convert::setting(setting)), previous };
         let audit = self.begin_audit(client, AuditAction::ChangeSetting(change.clone()));
         let changed = async {
-            // The role of an authenticated client is checked when the command is applied.
-            if client.principal.is_none() {
-                self.check_secret_if_set(&client)?;
-            }
+            let namespace = match &change {
+                ChangeSetting::Set(Setting::Tracked(pattern)) | ChangeSetting::Remove(Setting::Tracked(pattern)) => {
+                    &pattern.namespace
+                }
+                _ => ALL_NAMESPACES,
+            };
+            self.check_may_administer(&client, namespace)?;
             match &change {
                 ChangeSetting::Set(Setting::RateLimit { principal, .. }) => {
                     self.check_principal_name(&client, principal)?

@@ -78,7 +78,7 @@ async fn cluster_changes_require_cluster_secret() {
     assert_eq!(code_and_reason(cluster.raise_level(v1::RaiseLevelRequest::default()).await), denied);
     assert_eq!(code_and_reason(cluster.remove_node(v1::RemoveNodeRequest { node: 1, force: false }).await), denied);
     assert_eq!(code_and_reason(cluster.transfer_leader(v1::TransferLeaderRequest::default()).await), denied);
-    cluster.set_limits(change_limit("team")).await.expect("namespaces are still open");
+    assert_eq!(code_and_reason(cluster.set_limits(change_limit("team")).await), denied);
     ClusterServiceClient::new(operator.clone()).set_limits(change_limit("")).await.unwrap();
 
     let entry = change_access(&operator, grant_access("app", "lht_app")).await.unwrap().unwrap();

@@ -87,6 +87,7 @@ impl CallHandler {
         let renewal =
             |held: &&ExclusiveHolder| RenewLease { lease: held.lease, ttl_ms: Some(ttl_ms), exact_for_token: None };
         let renew = Operation::Renew(Renew { leases: holders.iter().map(renewal).collect(), all_or_nothing: false });
+        self.check_ownership(&client, &renew, time.deadline()).await?;
         let renewed = Submit::submit(&self.node, client.sender(), renew, time.deadline()).await?;
         let mut outcome = CasOutcome::Applied;
         for (result, holder) in renewal_results(renewed, holders.len())?.into_iter().zip(holders) {

@@ -6,6 +6,7 @@ use leasehold_state_machine::{LEVEL_ACCESS, LeaseId, Role};
 
 use super::fields::JsonFields;
 use super::{EndpointResult, LabeledResponse, RequestHandler};
+use crate::auth::ClientContext;
 use crate::error::CallError;
 use crate::validate;
 
@@ -18,8 +19,9 @@ impl RequestHandler<'_> {
             reason: fields.take_string("reason")?,
         };
         fields.finish()?;
-        self.authorize_operator(&message.namespace).await.map_err(|error| error.with_lock(Some(&message.name)))?;
-        let ended = self.calls.force_release(message, self.timing, self.client.identity).await?;
+        let operator = self.authorize_operator(&message.namespace).await;
+        let operator = operator.map_err(|error| error.with_lock(Some(&message.name)))?;
+        let ended = self.calls.force_release(message, self.timing, operator).await?;
         Ok(LabeledResponse::ok(&ForceReleaseJson::new(ended.released, ended.reason())))
     }
 
@@ -27,14 +29,14 @@ impl RequestHandler<'_> {
         let lease = fields.take_string("session")?;
         fields.finish()?;
         let namespace = self.session_namespace(validate::session_id("session", &lease)?).await?;
-        self.authorize_operator(&namespace).await?;
-        let closed = self.calls.close_lease(v1::CloseLeaseRequest { lease }, self.timing, self.client.identity).await?;
+        let operator = self.authorize_operator(&namespace).await?;
+        let closed = self.calls.close_lease(v1::CloseLeaseRequest { lease }, self.timing, operator).await?;
         Ok(LabeledResponse::ok(&CloseSessionJson { closed: closed.closed, grants_ended: closed.grants_ended }))
     }
 
     /// Rejects a client that may not force-release locks or close sessions. Over HTTP this always requires credentials,
-    /// even if the cluster does not require tokens.
-    async fn authorize_operator(&self, namespace: &str) -> Result<(), CallError> {
+    /// even if the cluster does not require tokens. Returns the context for the call.
+    async fn authorize_operator(&self, namespace: &str) -> Result<ClientContext, CallError> {
         let Self { calls, client, .. } = self;
         let check = || {
             let state = calls.node().state();
@@ -49,7 +51,7 @@ impl RequestHandler<'_> {
             // This node may not have applied the token's creation yet.
             calls.read_barrier(self.timing).await?;
         }
-        check()
+        check().map(|()| ClientContext { is_console_operator: client.has_console_password, ..client.identity })
     }
 
     /// Returns the namespace of a session, or an empty string if the session is not open.

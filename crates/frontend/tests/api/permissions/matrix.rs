@@ -69,7 +69,7 @@ fn permission_table_lists_every_call() {
 
 /// Makes every call as `client`, and returns the results that differ from `column` of the table. `other` holds the
 /// locks that must belong to another principal.
-async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
+pub(super) async fn find_mismatches(client: &Client<'_>, column: usize, other: &Client<'_>) -> Vec<String> {
     let mut differences = Vec::new();
     for PermissionRow { operation, calls, cells } in permission_table() {
         let setup_clients = if operation.contains(" own ") { vec![client, other] } else { vec![other] };

@@ -1,5 +1,6 @@
-//! What each credential can do and see once tokens are required, through every API.
+//! What each credential can do and see, through every API.
 
+mod anonymous;
 mod client;
 mod matrix;
 mod owner_overrides;

@@ -14,8 +14,9 @@ use crate::log_capture::LogCapture;
 use crate::server::{Server, acquire_request, expect_granted, release_request, renew_request, request_id};
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
-const DELETE_IF_OWNER: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end";
-const COUNT_HOLDS: &str = "local count = redis.call('hincrby', KEYS[1], 'thread', ARGV[1])
+pub(super) const DELETE_IF_OWNER: &str =
+    "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) end";
+pub(super) const COUNT_HOLDS: &str = "local count = redis.call('hincrby', KEYS[1], 'thread', ARGV[1])
     if count == 0 then redis.call('del', KEYS[1]) else redis.call('pexpire', KEYS[1], 60000) end";
 
 fn override_lines(log: &LogCapture, lock: &str) -> Vec<String> {
