@@ -11,6 +11,7 @@ pub mod local_cluster;
 pub mod os;
 pub mod output;
 pub mod output_queue;
+pub mod private_file;
 pub mod secret;
 pub mod signals;
 pub mod systemd;

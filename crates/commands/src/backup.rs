@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 use leasehold_cli_support::args::ConnectionArgs;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output;
 use leasehold_cli_support::user_file::{self, Access};
+use leasehold_cli_support::{output, private_file};
 
 use super::{ReadBackup, diagnose};
 
@@ -37,8 +37,10 @@ pub(super) async fn run(args: BackupArgs, read_backup: ReadBackup) -> Result<Exi
     };
     if let Some(path) = &args.file {
         user_file::check_not_input("--file", path, args.connection.credential_files())?;
+        private_file::restrict_destination(path)?;
         user_file::write("--file", path, text.as_bytes(), Access::Private)?;
     } else {
+        private_file::restrict_stdout()?;
         output::print_bytes(text.as_bytes());
     }
     Ok(Exit::Ok)

@@ -4,7 +4,7 @@ use std::io::Read as _;
 use std::path::PathBuf;
 
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output;
+use leasehold_cli_support::{output, private_file};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{ClusterSecret, ca_certificates_pem, parse_secrets};
 
@@ -25,6 +25,7 @@ enum SecretCommand {
 
 pub(super) fn run(args: &SecretArgs) -> Result<Exit, Failure> {
     let Some(SecretCommand::Ca { file }) = &args.subcommand else {
+        private_file::restrict_stdout()?;
         let secret = ClusterSecret::generate().map_err(Failure::internal)?;
         output::print_output(&secret.line());
         return Ok(Exit::Ok);

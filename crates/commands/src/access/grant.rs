@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::output::{Format, print_notice, sanitize};
+use leasehold_cli_support::private_file;
 use leasehold_client::{AccessChange, AccessRole, GrantAccess};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::token::AccessToken;
@@ -71,6 +72,10 @@ impl TokenArgs {
         format: Format,
         change: impl FnOnce(Vec<u8>) -> AccessChange,
     ) -> Result<Exit, Failure> {
+        let prints_token = self.from_file.is_none() && self.client_dir.is_none();
+        if prints_token {
+            private_file::restrict_stdout()?;
+        }
         let token = self.from_file.as_deref().map_or_else(|| Ok(AccessToken::generate()), read_token)?;
         let change = change(token.sha256().to_vec());
         let is_rotation = matches!(change, AccessChange::Rotate(_));

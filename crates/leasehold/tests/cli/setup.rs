@@ -146,7 +146,7 @@ fn failed_backup_keeps_previous_file() {
     eventually("a backup", || cluster.run(["cluster", "backup", "--file", &link]).code == 0);
     let backup = fs::read_to_string(&file).unwrap();
     leasehold_consensus::Backup::parse(&backup).unwrap();
-    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o640);
+    assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
     assert_fails(cluster.run(["cluster", "backup", "--file", dir.path().to_str().unwrap()]), 64, "not a regular file");
 
     cluster.stop_all_and_read_logs(Signal::TERM);
