@@ -127,7 +127,8 @@ impl Settings {
         (file.advertise, file.redis.advertise) = (None, None);
         (file.redis.sentinel_listen, file.redis.sentinel_advertise) = (None, None);
         file.level_max = None;
-        // `dev` listens only on loopback, so it needs no TLS.
+        // `dev` has no TLS. Only a Dapr listener from the file can be on another address than loopback.
+        file.insecure = Some(true);
         (file.secret_file, file.tls_cert, file.tls_key, file.plaintext) = (None, None, None, None);
         (file.bootstrap_require_tokens, file.bootstrap_from, file.rehearse_from) = (None, None, None);
         let args = ServeArgs {
@@ -207,7 +208,8 @@ impl Settings {
         let advertised: Vec<&String> = file.redis.advertise.iter().chain(&file.redis.sentinel_advertise).collect();
         let security = encryption.resolve(&data_dir, &listen_addresses, &advertised, &mut warnings)?;
         let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &listen_addresses);
-        let bootstrap_requires_tokens = args.bootstrap_require_tokens.or(file.bootstrap_require_tokens) == Some(true);
+        let bootstrap_requires_tokens =
+            args.bootstrap_require_tokens.or(file.bootstrap_require_tokens).unwrap_or(security.is_some());
         if bootstrap_requires_tokens && security.is_none() {
             let problem = "requires TLS, as tokens do: set secret-file (generate one with `leasehold secret`)";
             return Err(ConfigError::new("bootstrap-require-tokens", problem));

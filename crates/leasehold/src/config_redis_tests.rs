@@ -6,7 +6,7 @@ use super::*;
 fn redis_listener_is_disabled_until_address_is_set() {
     let settings = |line: &[&str], text: &str| Settings::merge(parse_flags(line), parse_toml(text).unwrap());
     assert_eq!(settings(&MINIMAL_FLAGS, "").unwrap().redis_listen, None);
-    let listen = "[redis]\nlisten = '1.1.1.1:7403'";
+    let listen = "insecure = true\n[redis]\nlisten = '1.1.1.1:7403'";
     assert_eq!(settings(&MINIMAL_FLAGS, listen).unwrap().redis_listen.as_deref(), Some("1.1.1.1:7403"));
     let mut line = MINIMAL_FLAGS.to_vec();
     line.extend(["--redis-listen", "2.2.2.2:9"]);

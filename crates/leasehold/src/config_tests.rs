@@ -67,7 +67,7 @@ fn backup_keys_imply_bootstrap_and_exclude_each_other() {
 fn flags_override_file_and_file_overrides_defaults() {
     let text = "listen = '1.1.1.1:1'\nhttp-listen = '1.1.1.1:2'\nbootstrap = true\n[tuning]\nheartbeat = '70ms'";
     let mut line = MINIMAL_FLAGS.to_vec();
-    line.extend(["--listen", "2.2.2.2:9"]);
+    line.extend(["--listen", "2.2.2.2:9", "--insecure"]);
     let settings = Settings::merge(parse_flags(&line), parse_toml(text).unwrap()).unwrap();
     assert_eq!(settings.listen, "2.2.2.2:9");
     assert_eq!(settings.http_listen, "1.1.1.1:2");
@@ -139,7 +139,7 @@ fn non_loopback_peer_address_requires_peer_listen() {
 #[test]
 fn advertised_addresses_come_from_peers_not_wildcard_listen_address() {
     let mut line = MINIMAL_FLAGS.to_vec();
-    line.extend(["--peer-listen", "0.0.0.0:7401"]);
+    line.extend(["--peer-listen", "0.0.0.0:7401", "--insecure"]);
     let settings = Settings::merge(parse_flags(&line), File::default()).unwrap();
     assert_eq!(settings.node.peer_address, "10.0.0.1:7401");
     assert_eq!(client_address("0.0.0.0:7400".parse().unwrap(), "10.0.0.1:7401"), "10.0.0.1:7400");
@@ -174,9 +174,11 @@ fn top_level_key_in_a_table_gets_a_hint() {
 }
 
 #[test]
-fn example_config_file_is_valid() {
+fn example_config_file_is_valid_once_tls_or_insecure_is_chosen() {
     let text = include_str!("../../../deploy/leasehold.toml");
-    let settings = Settings::merge(ServeArgs::default(), parse_toml(text).unwrap()).unwrap();
+    let merge = |flags| Settings::merge(parse_flags(flags), parse_toml(text).unwrap());
+    assert_eq!(merge(&[]).unwrap_err().field, "secret-file");
+    let settings = merge(&["--insecure"]).unwrap();
     assert_eq!(settings.node.tuning, Tuning::default(), "the example shows the defaults");
     assert_eq!((settings.redis_listen, settings.frontend.redis), (None, RedisOptions::default()));
 }
@@ -219,7 +221,7 @@ fn config_accepts_common_value_formats_and_explains_invalid_ones() {
         "peers = '1=a:1; 2=b:1'",
         "peers = '1=a:1 2=b:1'",
     ] {
-        let text = format!("{rest}peer-listen = '0.0.0.0:2'\n{peers}");
+        let text = format!("{rest}insecure = true\npeer-listen = '0.0.0.0:2'\n{peers}");
         let settings = Settings::merge(parse_flags(&[]), parse_toml(&text).unwrap()).unwrap();
         assert_eq!(settings.node.peers, BTreeMap::from([(1, "a:1".into()), (2, "b:1".into())]), "{peers}");
         assert_eq!((settings.node.bootstrap, settings.listen.as_str()), (true, "1.1.1.1:1"));
@@ -277,7 +279,7 @@ fn likely_config_mistakes_cause_warnings() {
         let warnings = load_config(format!("{MINIMAL_CONFIG}{table}").as_bytes()).unwrap().warnings;
         assert!(warnings.iter().any(|remark| remark.contains(expected)), "{table}: {warnings:?}");
     }
-    let two = "node-id = 1\ndata-dir = '/data'\npeer-listen = '10.0.0.1:1'\npeers = '1=10.0.0.1:1,2=0.0.0.0:1'";
+    let two = "node-id = 1\ndata-dir = '/data'\npeer-listen = '127.0.0.1:1'\npeers = '1=10.0.0.1:1,2=0.0.0.0:1'";
     assert!(load_config(two.as_bytes()).unwrap().warnings[0].contains("other nodes cannot reach node 2"));
 }
 

@@ -42,6 +42,7 @@ fn config_seeds() -> Vec<Vec<u8>> {
     let minimal = "node-id = 1\ndata-dir = \"/tmp/x\"\npeers = \"1=a:1\"\n";
     let optional = r#"
 listen = "0.0.0.0:7400"
+insecure = true
 advertise = "[::1]:7400"
 bootstrap = true
 log-format = "json"

@@ -1,7 +1,7 @@
 //! A node of a nemesis run: a process on its own host, started through optional wrapper commands.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom};
+use std::io::{Read, Seek, SeekFrom, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::send_signal;
 use rustix::process::Signal;
 
+use super::panics::START_MARKER;
 use super::target::{NodeSpec, StartOptions, Target};
 
 const LOG_TAIL_BYTES_MAX: u64 = 16 << 10;
@@ -70,7 +71,8 @@ impl NodeProcess {
 
     pub fn start(&mut self, target: &Target) -> Result<()> {
         ensure!(self.child.is_none(), "node {} runs already", self.spec.id);
-        let output = OpenOptions::new().create(true).append(true).open(&self.log_path)?;
+        let mut output = OpenOptions::new().create(true).append(true).open(&self.log_path)?;
+        writeln!(output, "{START_MARKER}")?;
         self.log_start_offset = output.metadata()?.len();
         let mut argv = self.wrapper.command_prefix();
         argv.extend(target.node_command(&self.spec, &self.options)?);

@@ -14,8 +14,8 @@ const HANDLED_PANICS: [(&str, &[&str]); 1] = [(
     "/sled-0.34",
     &["the checkpoint cannot be used", "failed to write the checkpoint", "sled panicked while", "failed earlier"],
 )];
-/// Log messages that mark the start of a new process.
-const STARTUP_MESSAGES: [&str; 2] = ["connections are not encrypted", "node started"];
+/// The line that is appended to a node's log before each of its processes starts.
+pub(super) const START_MARKER: &str = "nemesis: starting a new process";
 /// Maximum number of panics reported per log file.
 const PANICS_PER_LOG_MAX: usize = 3;
 
@@ -50,7 +50,7 @@ fn is_handled(panic: &str, after: &[&str]) -> bool {
         if messages.iter().any(|message| line.contains(message)) {
             return true;
         }
-        if STARTUP_MESSAGES.iter().any(|message| line.contains(message)) {
+        if line.contains(START_MARKER) {
             return silent;
         }
         // Only log messages count, not the panic's own output.
@@ -78,17 +78,14 @@ mod tests {
         let handled =
             format!("{SLED_PANIC}\n WARN recovery: the checkpoint cannot be used; rebuilding it\n INFO node started");
         assert_eq!(unhandled_panics(&handled).count() + unhandled_panics(SLED_PANIC).count(), 0);
-        for next in ["WARN serve: connections are not encrypted, and", "INFO serve: node started"] {
-            assert_eq!(unhandled_panics(&format!("{SLED_PANIC}\nstack backtrace:\n {next}")).count(), 0);
-        }
+        let killed = format!("{SLED_PANIC}\nstack backtrace:\n{START_MARKER}\n INFO serve: node started");
+        assert_eq!(unhandled_panics(&killed).count(), 0);
     }
 
     #[test]
     fn sled_panic_ignored_by_node_is_reported() {
         let ignored = format!("{SLED_PANIC}\n INFO leadership: leader changed leader=3");
-        let late = format!(
-            "{SLED_PANIC}\n INFO leadership: x\n INFO serve: node started\n WARN the checkpoint cannot be used"
-        );
+        let late = format!("{SLED_PANIC}\n INFO leadership: x\n{START_MARKER}\n WARN the checkpoint cannot be used");
         for text in [ignored, late] {
             assert_eq!(unhandled_panics(&text).collect::<Vec<_>>(), [SLED_PANIC.lines().next().unwrap()], "{text}");
         }

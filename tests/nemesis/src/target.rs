@@ -149,6 +149,8 @@ impl Target {
         argv.extend(["--peers".into(), spec.peers.clone(), "--bootstrap".into()]);
         if let Some((file, _)) = &self.encryption {
             argv.extend(["--secret-file".into(), file.display().to_string()]);
+        } else {
+            argv.push("--insecure".into());
         }
         if let Some(level) = options.level_max {
             argv.extend(["--level-max".into(), level.to_string()]);

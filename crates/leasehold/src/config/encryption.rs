@@ -37,7 +37,8 @@ pub(crate) struct EncryptionArgs {
     /// CA certificate for verifying the other nodes (PEM)
     #[arg(long, env = "LEASEHOLD_TLS_CA", value_name = "FILE")]
     pub(super) tls_ca: Option<PathBuf>,
-    /// Suppress the warning about unencrypted connections
+    /// Start without TLS although other machines can reach the node. Anyone who reaches its ports then controls the
+    /// cluster
     #[arg(long, env = "LEASEHOLD_INSECURE", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) insecure: Option<bool>,
@@ -84,8 +85,9 @@ impl EncryptionArgs {
         names.chain(hosts.map(|(host, _)| host.trim_matches(['[', ']']))).map(str::to_owned).collect()
     }
 
-    /// Loads the cluster secret or the certificates. Returns `None` if TLS is not configured. `listen` contains the
-    /// node's listen addresses, and the hosts of `advertised` are added to the names in the certificate.
+    /// Loads the cluster secret or the certificates. Returns `None` if TLS is not configured, which requires
+    /// `insecure` unless all addresses in `listen` are on loopback. The hosts of `advertised` are added to the names
+    /// in the certificate.
     pub(super) fn resolve(
         &self,
         data_dir: &Path,
@@ -108,17 +110,18 @@ impl EncryptionArgs {
                     .map_err(|reason| ConfigError::new("tls-cert", reason))?
             }
             (None, [(_, None), (_, None), _]) => {
-                let is_insecure = self.insecure.unwrap_or_default();
-                if !is_insecure && let Some(address) = listen.iter().find(|address| !is_loopback(address)) {
-                    warnings.push(format!(
-                        "connections are not encrypted, and other machines can reach {address}: \
-                     give all nodes a --secret-file (generate one with `leasehold secret`), or pass --insecure if \
-                     the network is trusted"
-                    ));
-                }
                 if self.plaintext == Some(PlaintextPolicy::Deny) {
                     let problem = "\"deny\" requires TLS: set --secret-file";
                     return Err(ConfigError::new("plaintext", problem));
+                }
+                let is_insecure = self.insecure.unwrap_or_default();
+                if !is_insecure && let Some(address) = listen.iter().find(|address| !is_loopback(address)) {
+                    let problem = format!(
+                        "required, because other machines can reach {address}: give all nodes the same secret-file \
+                         (generate one with `leasehold secret`). To run without TLS, so that anyone who reaches the \
+                         ports controls the cluster, set `insecure = true` or pass --insecure"
+                    );
+                    return Err(ConfigError::new("secret-file", problem));
                 }
                 return Ok(None);
             }

@@ -72,8 +72,8 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap: Option<bool>,
-    /// Make a new or restored cluster require access tokens from its first entry; no effect on an existing cluster. Set
-    /// it on all nodes. Requires TLS
+    /// Whether a new cluster requires access tokens (default: true with TLS, which it requires). An existing cluster, or
+    /// one that is restored from a backup, keeps its setting. Use the same value on all nodes
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP_REQUIRE_TOKENS", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap_require_tokens: Option<bool>,

@@ -189,7 +189,7 @@ fn health_and_log_warn_of_certificate_that_expires_within_a_week() {
         #[expect(clippy::disallowed_methods, reason = "certificates expire in real time")]
         let end = SystemTime::now() + Duration::from_secs(days * 86_400 + 43_200);
         let flags = ca.issue(name, |params| params.not_after = end.into());
-        [&flags[..], &["--plaintext".to_owned(), "allow".to_owned()]].concat()
+        [&flags[..], &["--plaintext=allow".to_owned(), "--bootstrap-require-tokens=false".to_owned()]].concat()
     };
     let [valid, expiring] = [flags("valid", 7), flags("expiring", 6)];
     let mut cluster = Cluster::start_subset(3, 3, &valid.iter().map(String::as_str).collect::<Vec<_>>());

@@ -169,10 +169,6 @@ fn serve_check_reports_invalid_tls_settings() {
     let (_file, path) = generate_secret_file();
     let check = |flags: &[&str]| run(leasehold().args(["serve", "--check", "--data-dir", "/nowhere/yet"]).args(flags));
     assert_eq!(check(&["--secret-file", &path]).code, 0);
-    let open = check(&["--listen", "0.0.0.0:7400"]);
-    assert!(open.code == 0 && open.stderr.contains("connections are not encrypted"), "{open:?}");
-    let insecure = check(&["--listen", "0.0.0.0:7400", "--insecure"]);
-    assert!(insecure.code == 0 && !insecure.stderr.contains("encrypted"), "{insecure:?}");
     let mut other = NamedTempFile::new().unwrap();
     other.write_all(b"sesame\n").unwrap();
     let other = other.path().to_str().unwrap();

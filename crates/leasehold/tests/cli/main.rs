@@ -7,6 +7,7 @@ mod blocked_output;
 mod bundle;
 mod certificates;
 mod client_scenarios;
+mod closed_by_default;
 mod cluster_health;
 mod commands;
 mod commands_cluster;

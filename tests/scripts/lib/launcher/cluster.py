@@ -157,6 +157,8 @@ class Cluster:
         listeners = {"listen": node.grpc, "peer-listen": node.peer, "http-listen": node.http, "redis-listen": node.redis}
         own = [f"--node-id={node.number}", f"--data-dir={node.disk}/data", f"--peers={peers}", "--bootstrap"]
         own += [f"--{name}={address}" for name, address in listeners.items() if address]
+        # Some rigs run the nodes in network namespaces, and those that need tokens require them later.
+        own += ["--bootstrap-require-tokens=false" if self._secret_flags else "--insecure"]
         return [self.binary, "serve", *own, *flags, *self._secret_flags]
 
     async def start_nodes(self, cleanup: contextlib.AsyncExitStack, *flags: Word) -> None:

@@ -126,6 +126,8 @@ impl Cluster {
         let mut dialer = Dialer::tcp();
         if let Some(file) = &options.secret_file {
             flags.extend(["--secret-file", file.to_str().context("the path of the secret is no text")?]);
+            // As in a cluster that was converted to TLS. The tests that need tokens require them.
+            flags.push("--bootstrap-require-tokens=false");
             dialer = dialer_from_secret(file)?;
         }
         let mut nodes = BTreeMap::new();

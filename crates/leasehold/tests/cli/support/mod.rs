@@ -191,9 +191,10 @@ impl Cluster {
         Self::start_subset(1, 1, flags).when_ready()
     }
 
-    /// Bootstraps a cluster of `count` nodes that use the secret file at `secret`.
+    /// Bootstraps a cluster of `count` nodes that use the secret file at `secret`, and admit anonymous clients.
     pub(crate) fn start_secured(count: usize, secret: &str) -> Self {
-        let mut cluster = Self::start_subset(count, count, &["--secret-file", secret]);
+        let mut cluster =
+            Self::start_subset(count, count, &["--secret-file", secret, "--bootstrap-require-tokens=false"]);
         cluster.secret_file = Some(secret.to_owned());
         cluster.when_ready()
     }
