@@ -97,6 +97,7 @@ pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
 pub use api::election::{Election, Leader, Leadership};
 pub use api::guard::{Guard, TryAcquire};
 pub use api::history::history;
+pub use api::init::{RestoreRequest, init_cluster};
 pub use api::leases::holder_leases;
 pub use api::lock_set_builder::LockSetBuilder;
 pub use api::multi_guard::MultiGuard;
@@ -123,12 +124,12 @@ pub use leasehold_proto::v1::setting::Kind as SettingKind;
 pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
     GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, HolderLease,
-    LatencyResponse, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListRedisMovesResponse,
-    ListTrackedResponse, LockInfo, LossReason, Mode, NodeHealth, NodeLatency, NodeStatus, OwningSide, PrincipalLock,
-    RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection, RedisRejections, RequireAccess,
-    Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
-    SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern,
-    TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    InitResponse, LatencyResponse, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse,
+    ListRedisMovesResponse, ListTrackedResponse, LockInfo, LossReason, Mode, NodeHealth, NodeLatency, NodeStatus,
+    OwningSide, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection,
+    RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo,
+    SetLimitsResponse, SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock,
+    TrackedPattern, TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

@@ -7,7 +7,7 @@ use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::user_file::{self, Access};
 use leasehold_cli_support::{output, private_file};
 
-use super::{ReadBackup, diagnose};
+use super::{BackupReader, diagnose};
 
 #[derive(Debug, clap::Args)]
 pub struct BackupArgs {
@@ -21,9 +21,9 @@ pub struct BackupArgs {
     connection: ConnectionArgs,
 }
 
-pub(super) async fn run(args: BackupArgs, read_backup: ReadBackup) -> Result<Exit, Failure> {
+pub(super) async fn run(args: BackupArgs, backups: BackupReader) -> Result<Exit, Failure> {
     let text = match &args.data_dir {
-        Some(data_dir) => read_backup(data_dir)?,
+        Some(data_dir) => (backups.from_data_dir)(data_dir)?,
         None => {
             let options = args.connection.client_options();
             let mut backup = diagnose(&options, leasehold_client::cluster_backup(&options).await).await;

@@ -6,6 +6,7 @@ mod down_nodes;
 mod encryption;
 mod format_level;
 pub(crate) mod health;
+pub(crate) mod init;
 mod placement;
 mod redis_rejections;
 

@@ -64,17 +64,23 @@ pub struct SettingArgs {
     output: OutputArgs,
 }
 
-/// Creates a backup from the data directory of a stopped node, which needs server code.
-pub type ReadBackup = fn(&Path) -> Result<String, Failure>;
+/// The functions on backups, which need server code.
+#[derive(Debug, Clone, Copy)]
+pub struct BackupReader {
+    /// Creates a backup from the data directory of a stopped node.
+    pub from_data_dir: fn(&Path) -> Result<String, Failure>,
+    /// Validates a backup and the admins to keep, and returns lines that describe the restore.
+    pub describe_restore: fn(&str, &[String]) -> Result<Vec<String>, Failure>,
+}
 
 /// A running subcommand. It is boxed, because an `async fn` would be compiled in the crate that awaits it.
 pub type CommandFuture = LocalBoxFuture<'static, Result<Exit, Failure>>;
 
-pub fn run(subcommand: ClientCommand, read_backup: ReadBackup) -> CommandFuture {
-    Box::pin(run_with_signal_handling(subcommand, read_backup))
+pub fn run(subcommand: ClientCommand, backups: BackupReader) -> CommandFuture {
+    Box::pin(run_with_signal_handling(subcommand, backups))
 }
 
-async fn run_with_signal_handling(subcommand: ClientCommand, read_backup: ReadBackup) -> Result<Exit, Failure> {
+async fn run_with_signal_handling(subcommand: ClientCommand, backups: BackupReader) -> Result<Exit, Failure> {
     match subcommand {
         // These subcommands handle signals themselves, because they have locks to release or processes to stop.
         ClientCommand::Acquire(args) => Box::pin(acquire::run(args)).await,
@@ -88,7 +94,7 @@ async fn run_with_signal_handling(subcommand: ClientCommand, read_backup: ReadBa
                 matches!(subcommand, ClientCommand::Watch(_) | ClientCommand::Observe(_) | ClientCommand::Ls(_));
             tokio::select! {
                 biased;
-                exit = Box::pin(signals::run_with_pid1_signals(dispatch(subcommand, read_backup))) => exit,
+                exit = Box::pin(signals::run_with_pid1_signals(dispatch(subcommand, backups))) => exit,
                 // A closed pipe, as with `| head`, is not an error.
                 () = broken_pipe::wait_for_stdout_closed(), if is_output_only => Ok(Exit::Ok),
             }
@@ -96,7 +102,7 @@ async fn run_with_signal_handling(subcommand: ClientCommand, read_backup: ReadBa
     }
 }
 
-async fn dispatch(subcommand: ClientCommand, read_backup: ReadBackup) -> Result<Exit, Failure> {
+async fn dispatch(subcommand: ClientCommand, backups: BackupReader) -> Result<Exit, Failure> {
     match subcommand {
         ClientCommand::Renew(args) => renew::run(args).await,
         ClientCommand::Release(args) => release::run(args).await,
@@ -121,13 +127,14 @@ async fn dispatch(subcommand: ClientCommand, read_backup: ReadBackup) -> Result<
         ClientCommand::Cluster(ClusterCommand::Status(args)) | ClientCommand::Status(args) => {
             cluster::status(args).await
         }
+        ClientCommand::Cluster(ClusterCommand::Init(args)) => Box::pin(cluster::init::run(args, backups)).await,
         ClientCommand::Cluster(ClusterCommand::Health(args)) => cluster::health::run(args).await,
         ClientCommand::Cluster(ClusterCommand::CanStop(args)) => Box::pin(cluster::can_stop::run(args)).await,
         ClientCommand::Cluster(ClusterCommand::RaiseLevel(args)) => cluster::raise_level(args).await,
         ClientCommand::Cluster(ClusterCommand::TransferLeader(args)) => transfer_leader::run(args).await,
         ClientCommand::Cluster(ClusterCommand::ShortenGracePeriod(args)) => shorten_grace_period::run(args).await,
         ClientCommand::Cluster(ClusterCommand::Remove(args)) => remove::run(args).await,
-        ClientCommand::Cluster(ClusterCommand::Backup(args)) => backup::run(args, read_backup).await,
+        ClientCommand::Cluster(ClusterCommand::Backup(args)) => backup::run(args, backups).await,
         ClientCommand::Limits(LimitsCommand::Get(args)) => limits::get(args).await,
         ClientCommand::Limits(LimitsCommand::Set(args)) => limits::set(args).await,
         ClientCommand::Access(AccessCommand::Grant(args)) => access::grant(args).await,

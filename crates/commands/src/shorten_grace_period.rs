@@ -41,8 +41,7 @@ pub(super) async fn run(args: ShortenGracePeriodArgs) -> Result<Exit, Failure> {
         }
     };
     let remaining = remaining.ok_or_else(|| {
-        let problem = "this cluster was not restored, so it has no grace period: check --endpoints, and that the restore \
-                       was set up before its nodes first started";
+        let problem = "this cluster was not restored, so it has no grace period: check --endpoints";
         Failure::new(Exit::Rejected, problem)
     })?;
     let remaining_ms = u64::try_from(remaining.as_millis()).unwrap_or(u64::MAX);

@@ -96,6 +96,9 @@ pub enum ClientCommand {
 
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
+    /// Form a cluster from empty nodes: restore a lost one with --from, or start one that has never served
+    #[command(after_help = cluster::init::HELP)]
+    Init(cluster::init::InitArgs),
     /// Show the members, the leader and each member's applied index
     Status(cluster::StatusArgs),
     /// Check that all nodes are up and have caught up; the exit code is the result

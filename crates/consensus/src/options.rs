@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_platform::net::Dialer;
-use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, LEVEL_RESTORE, REQUEST_RETENTION_MS};
+use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, REQUEST_RETENTION_MS};
 
 use crate::storage::Storage;
 use crate::storage::backup::Backup;
@@ -25,22 +25,17 @@ pub struct NodeOptions {
     pub client_address: String,
     /// The peer addresses of all members of a new cluster, including this node.
     pub peers: BTreeMap<NodeNumber, String>,
-    /// Whether to bootstrap a new cluster once all peers report that they are new.
+    /// Whether to form a cluster once all peers report that they are new, instead of waiting for `Node::init`.
     pub bootstrap: bool,
-    /// If set, a new cluster is restored from this backup. The error describes why the file cannot be used, which
-    /// matters only if this node has to restore.
-    pub bootstrap_from: Option<Result<Backup, String>>,
-    /// Whether the cluster from `bootstrap_from` is a rehearsal, which replaces no cluster. Set by `rehearse-from`.
-    pub is_rehearsal: bool,
-    /// Whether a new or restored cluster requires access tokens from its first entry, if this node writes that entry.
+    /// If set, a cluster that this node forms is a rehearsal, by default of this backup. The error describes why the
+    /// file cannot be used, which matters only if this node has to restore it.
+    pub rehearse_from: Option<Result<Backup, String>>,
+    /// Whether a cluster requires access tokens from its first entry, if this node writes that entry without a backup.
     pub bootstrap_requires_tokens: bool,
     /// A file with the number of nodes. A node with a higher number is removed once it stops.
     pub cluster_size_file: Option<PathBuf>,
     /// Whether to join an existing cluster that this node is not yet a member of.
     pub join: bool,
-    /// If set, this node bootstraps a cluster on its own to replace a lost one. Has no effect if the data directory
-    /// already belongs to a bootstrapped cluster.
-    pub restore: Option<RestoreOptions>,
     /// The highest format level that this node advertises, at most [`LEVEL_MAX`]. Lower values are for tests and for
     /// rehearsing an upgrade.
     pub level_max: u32,
@@ -54,16 +49,6 @@ pub struct NodeOptions {
     pub storage: Storage,
     /// Opens connections to peers.
     pub dialer: Dialer,
-}
-
-/// Options for replacing a lost cluster. One node bootstraps the new cluster, and the others join it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct RestoreOptions {
-    /// A backup of the lost cluster.
-    pub backup: Option<Backup>,
-    /// The time after the restore during which no locks are granted, because holders in the lost cluster may still be
-    /// using theirs. Defaults to the longest time that a lease of the lost cluster can last.
-    pub grace_period: Option<Duration>,
 }
 
 /// Timeouts and size limits of a node. The heartbeat interval and the election timeouts are minimums: they grow with
@@ -152,12 +137,6 @@ impl Default for DeferralThresholds {
 const LEADER_WAIT_MIN: Duration = Duration::from_millis(100);
 
 impl NodeOptions {
-    /// Returns the name of the setting that `bootstrap_from` comes from.
-    #[must_use]
-    pub fn backup_setting(&self) -> &'static str {
-        if self.is_rehearsal { "rehearse-from" } else { "bootstrap-from" }
-    }
-
     /// Checks that the options are in range and consistent with each other.
     pub fn validate(&self) -> Result<(), OptionsError> {
         let reject = |field, problem: String| Err(OptionsError { field, problem });
@@ -174,22 +153,6 @@ impl NodeOptions {
         }
         if !(LEVEL_MIN..=LEVEL_MAX).contains(&self.level_max) {
             return reject("level-max", format!("{} is not between {LEVEL_MIN} and {LEVEL_MAX}", self.level_max));
-        }
-        if let Some(restore) = &self.restore {
-            let field = if restore.backup.is_some() { "restore" } else { "grace-period" };
-            if !self.bootstrap {
-                return reject(field, "requires --bootstrap on the node that restores the cluster".into());
-            }
-            let needed = restore.backup.as_ref().map_or(LEVEL_RESTORE, Backup::required_level);
-            if self.level_max < needed {
-                let problem = format!("needs format level {needed}, but this node supports level {}", self.level_max);
-                return reject(field, problem);
-            }
-        }
-        if self.bootstrap_from.is_some() && (!self.bootstrap || self.restore.is_some()) {
-            let problem = "excludes --bootstrap=false, --restore, --grace-period and --holders-stopped: shorten the \
-                           grace period with `leasehold cluster shorten-grace-period`";
-            return reject(self.backup_setting(), problem.into());
         }
         if self.bootstrap_requires_tokens && self.level_max < LEVEL_ACCESS {
             let problem = format!("needs format level {LEVEL_ACCESS}, but level-max is {}", self.level_max);

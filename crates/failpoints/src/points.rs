@@ -62,6 +62,7 @@ pub const POINTS: &[Failpoint] = &[
     plain("membership::learner::after"),
     plain("membership::joint::after"),
     plain("formation::ask::before"),
+    plain("formation::record::after"),
     plain("formation::initialize::before"),
     plain("formation::initialize::after"),
     // The Raft log and the vote.

@@ -189,7 +189,7 @@ fn suggest_full_command(mut error: clap::Error, root: &Command, line: &[OsString
         }
     }
     if name == "restore" {
-        commands.push("leasehold serve --restore".to_owned());
+        commands.push("leasehold cluster init --from".to_owned());
     }
     if !commands.is_empty() {
         error.insert(ContextKind::SuggestedSubcommand, ContextValue::Strings(commands));

@@ -14,18 +14,18 @@ mod local_cluster;
 mod members;
 mod node_id;
 mod redis;
+mod removed;
 mod tuning;
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use leasehold_cli_support::args::ENDPOINT_DEFAULT;
 use leasehold_consensus::clock::Clock;
 use leasehold_consensus::storage::Storage;
-use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, RestoreOptions, belongs_to_cluster, read_cluster_size};
+use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, read_cluster_size};
 use leasehold_frontend::FrontendOptions;
-use leasehold_platform::net::Dialer;
+use leasehold_platform::net::{Dialer, is_loopback};
 use leasehold_platform::settings::{self, Secret, display_path};
 
 pub(crate) use self::addresses::client_address;
@@ -58,8 +58,7 @@ pub(crate) struct Settings {
     pub(crate) frontend: FrontendOptions,
     pub(crate) listen: String,
     pub(crate) peer_listen: String,
-    /// The value of `bootstrap-from` or `rehearse-from`.
-    pub(crate) backup_path: Option<PathBuf>,
+    pub(crate) rehearse_from: Option<PathBuf>,
     pub(crate) http_listen: String,
     /// `None` disables the Redis listener.
     pub(crate) redis_listen: Option<String>,
@@ -140,10 +139,12 @@ impl Settings {
             http_listen: http,
             redis_listen: redis,
             console_password,
-            bootstrap: Some(true),
             ..ServeArgs::default()
         };
-        Self::merge_with_sources(args, file, &SettingSources::default())
+        let mut settings = Self::merge_with_sources(args, file, &SettingSources::default())?;
+        // `dev` never waits for `cluster init`, even if it listens on all addresses of a container.
+        settings.node.bootstrap = true;
+        Ok(settings)
     }
 
     /// Returns the one-line summary that `serve --check` prints.
@@ -153,9 +154,13 @@ impl Settings {
         let redis =
             redis + &sentinel_listen.as_ref().map_or(String::new(), |address| format!(", Sentinel on {address}"));
         let (id, count, data_dir) = (node.node_id, node.peers.len(), node.data_dir.display());
-        let backup = node.restore.as_ref().and_then(|restore| restore.backup.as_ref());
+        let backup = node.rehearse_from.as_ref().and_then(|backup| backup.as_ref().ok());
         let restore_summary = backup.map_or(String::new(), |backup| {
-            format!(". Will restore cluster {} from the backup dated {}", backup.cluster, backup.format_created_at())
+            format!(
+                ". Will rehearse a restore of cluster {} from the backup dated {}",
+                backup.cluster,
+                backup.format_created_at()
+            )
         });
         format!(
             "configuration OK: node {id} of {count}, data in {data_dir}, clients on {listen}{redis}{restore_summary}"
@@ -177,8 +182,6 @@ impl Settings {
         let mut warnings = sources.warnings.clone();
         let members = MemberSettings::resolve(&mut args, &mut file, sources, &mut warnings)?;
         let MemberSettings { node_id, data_dir, peers, is_standalone } = members;
-        let grace_period = if args.holders_stopped == Some(true) { Some(Duration::ZERO) } else { args.grace_period };
-        let restore = restore_options(args.restore.as_deref(), grace_period, &data_dir, &mut warnings)?;
         let own_peer_address = peers.get(&node_id).filter(|_| peers.len() > 1);
         let ListenAddresses { client: listen, peer: peer_listen, http: http_listen, redis: redis_listen, sentinel } =
             ListenAddresses::resolve(&mut args, &mut file, own_peer_address)?;
@@ -215,14 +218,13 @@ impl Settings {
             return Err(ConfigError::new("bootstrap-require-tokens", problem));
         }
         let rehearse_from = args.rehearse_from.or(file.rehearse_from);
-        let bootstrap_from = args.bootstrap_from.or(file.bootstrap_from);
-        if rehearse_from.is_some() && bootstrap_from.is_some() {
-            let problem = "excludes bootstrap-from, whose restore shuts down the old cluster. For a rehearsal, remove \
-                           bootstrap-from. For a real restore, remove rehearse-from";
-            return Err(ConfigError::new("rehearse-from", problem));
-        }
-        let is_rehearsal = rehearse_from.is_some();
-        let backup_path = rehearse_from.or(bootstrap_from);
+        let removed_settings = args.removed.warnings(file.bootstrap_from.is_some());
+        // Empty nodes may replace a lost cluster whose clients still hold locks, which only an operator can determine.
+        // That is likely if other machines can connect, or if a setting was meant to restore.
+        let bootstrap = args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || rehearse_from.is_some())
+            && listen_addresses.iter().all(|address| is_loopback(address))
+            && removed_settings.is_empty();
+        warnings.extend(removed_settings);
         if let Some(path) = &args.cluster_size_file {
             let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
             read_cluster_size(path).map_err(invalid)?;
@@ -239,13 +241,11 @@ impl Settings {
             peer_address: peers.get(&node_id).cloned().unwrap_or_default(),
             client_address: advertise.unwrap_or_default(),
             peers,
-            bootstrap: args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || backup_path.is_some()),
-            bootstrap_from: backup_path.as_deref().map(read_backup),
-            is_rehearsal,
+            bootstrap,
+            rehearse_from: rehearse_from.as_deref().map(read_backup),
             bootstrap_requires_tokens,
             cluster_size_file: args.cluster_size_file,
             join: args.join.or(file.join).unwrap_or_default(),
-            restore,
             level_max: args.level_max.or(file.level_max).unwrap_or(LEVEL_MAX),
             leader_priority: args.leader_priority.or(file.leader_priority).unwrap_or_default(),
             tuning: file.tuning.resolve()?,
@@ -259,8 +259,8 @@ impl Settings {
             dialer,
         };
         node.validate()?;
-        if let Some(Err(problem)) = &node.bootstrap_from {
-            warnings.push(format!("{}: {problem}. This node cannot restore the cluster", node.backup_setting()));
+        if let Some(Err(problem)) = &node.rehearse_from {
+            warnings.push(format!("rehearse-from: {problem}. This node cannot restore the cluster"));
         }
         warnings.extend(tokens_without_tls_warning(&node).filter(|_| security.is_none()));
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
@@ -296,7 +296,7 @@ impl Settings {
             sentinel_listen: sentinel,
             log_format,
             encryption,
-            backup_path,
+            rehearse_from,
             files,
             warnings,
         })
@@ -310,39 +310,11 @@ fn read_backup(path: &Path) -> Result<Backup, String> {
 
 /// Returns the warning for a node without TLS, if it has a backup of a cluster that requires tokens.
 fn tokens_without_tls_warning(node: &NodeOptions) -> Option<String> {
-    let (setting, backup) = match &node.restore {
-        Some(restore) => ("restore", restore.backup.as_ref()?),
-        None => (node.backup_setting(), node.bootstrap_from.as_ref()?.as_ref().ok()?),
-    };
-    backup.access_required.then(|| {
-        format!(
-            "{setting}: the backup requires tokens, but this node has no TLS. The restored cluster would reject every \
-             command without a token, and tokens would not be encrypted: set secret-file (generate one with `leasehold \
-             secret`)"
-        )
-    })
-}
-
-/// Returns the restore options, or `None` if no restore is requested.
-fn restore_options(
-    restore: Option<&Path>,
-    grace_period: Option<Duration>,
-    data_dir: &Path,
-    warnings: &mut Vec<String>,
-) -> Result<Option<RestoreOptions>, ConfigError> {
-    let backup = match restore.map(read_backup) {
-        None => None,
-        Some(Ok(backup)) => Some(backup),
-        // The service manager restarts the node with the same command line, and the backup file may have been deleted
-        // by then.
-        Some(Err(problem)) if belongs_to_cluster(data_dir) => {
-            let consequence = "The data directory already belongs to a cluster, so nothing is restored";
-            warnings.push(format!("restore: {problem}. {consequence}"));
-            return Ok(None);
-        }
-        Some(Err(problem)) => return Err(ConfigError::new("restore", problem)),
-    };
-    Ok((backup.is_some() || grace_period.is_some()).then_some(RestoreOptions { backup, grace_period }))
+    let backup = node.rehearse_from.as_ref()?.as_ref().ok()?;
+    let warning = "rehearse-from: the backup requires tokens, but this node has no TLS. The restored cluster would reject \
+                   every command without a token, and tokens would not be encrypted: set secret-file (generate one with \
+                   `leasehold secret`)";
+    backup.access_required.then(|| warning.to_owned())
 }
 
 #[cfg(test)]

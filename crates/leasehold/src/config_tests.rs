@@ -1,6 +1,7 @@
 //! Tests for merging settings from flags, environment variables, the config file and defaults.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use clap::Parser;
 use leasehold_consensus::Tuning;
@@ -32,50 +33,51 @@ fn merge_error(line: &[&str]) -> String {
 }
 
 #[test]
-fn grace_period_falls_back_to_legacy_variable() {
-    use crate::command_line::tests::parse_with_env;
-    let grace_period_and_source = |line: &str, variables: &[(&str, &str)]| {
-        let crate::cli::CliCommand::Serve(args) = parse_with_env(line, variables).unwrap().subcommand else {
-            panic!("serve")
-        };
-        (
-            args.grace_period.map(|period| period.as_secs()),
-            args.sources.variable_name("grace-period").map(str::to_owned),
-        )
+fn only_a_node_on_loopback_forms_a_cluster_by_itself() {
+    let bootstrap = |text: &str| {
+        let file = parse_toml(&format!("data-dir = '/data'\ninsecure = true\n{text}")).unwrap();
+        Settings::merge(parse_flags(&[]), file).unwrap().node.bootstrap
     };
-    let (new, former) = (("LEASEHOLD_GRACE_PERIOD", "1s"), ("LEASEHOLD_QUIET", "2s"));
-    assert_eq!(grace_period_and_source("serve", &[]), (None, None));
-    assert_eq!(grace_period_and_source("serve", &[former]), (Some(2), Some(former.0.to_owned())));
-    assert_eq!(grace_period_and_source("serve", &[new, former]), (Some(1), Some(new.0.to_owned())));
-    assert_eq!(grace_period_and_source("serve --quiet 3s", &[new, former]), (Some(3), None));
+    let peers = "node-id = 1\npeers = { 1 = '127.0.0.1:7401', 2 = '127.0.0.2:7401' }";
+    for key in ["bootstrap = true", "rehearse-from = '/missing'"] {
+        assert!(bootstrap(&format!("{key}\n{peers}")), "{key}");
+        assert!(!bootstrap(&format!("{key}\n{}", peers.replace("127.", "10."))), "{key}");
+    }
+    assert!(bootstrap(""));
+    for text in [peers, "bootstrap = false", "bootstrap-from = '/missing'", "[redis]\nlisten = '0.0.0.0:7403'"] {
+        assert!(!bootstrap(text), "{text}");
+    }
+    for key in ["listen", "peer-listen", "http-listen"] {
+        assert!(!bootstrap(&format!("bootstrap = true\n{key} = '10.0.0.1:7409'")), "{key}");
+    }
 }
 
 #[test]
-fn backup_keys_imply_bootstrap_and_exclude_each_other() {
-    let merge = |text: &str| Settings::merge(parse_flags(&MINIMAL_FLAGS), parse_toml(text).unwrap());
-    for key in ["bootstrap-from", "rehearse-from"] {
-        let settings = merge(&format!("{key} = '/missing.backup'\njoin = true")).unwrap();
-        assert!(settings.node.bootstrap && settings.node.is_rehearsal == (key == "rehearse-from"));
-        assert!(settings.warnings.iter().any(|warning| warning.starts_with(&format!("{key}: /missing.backup"))));
-        assert!(settings.list_effective().contains(key));
+fn removed_restore_settings_only_cause_a_warning_and_a_wait() {
+    use crate::command_line::tests::parse_with_env;
+    let variables = ["BOOTSTRAP_FROM", "RESTORE", "GRACE_PERIOD", "QUIET", "HOLDERS_STOPPED"];
+    for variable in variables.map(|name| format!("LEASEHOLD_{name}")) {
+        let parsed = parse_with_env("serve --data-dir /data", &[(&variable, "1")]).unwrap();
+        let crate::cli::CliCommand::Serve(args) = parsed.subcommand else { panic!("serve") };
+        let settings = Settings::load(args).unwrap();
+        assert!(!settings.node.bootstrap, "{variable}");
+        assert!(settings.warnings.iter().any(|warning| warning.contains(": ignored.")), "{variable}");
     }
-    let error = merge("bootstrap-from = 'a'\nrehearse-from = 'a'").unwrap_err().to_string();
-    assert!(error.starts_with("rehearse-from: excludes bootstrap-from"), "{error}");
 }
 
 #[test]
 fn flags_override_file_and_file_overrides_defaults() {
-    let text = "listen = '1.1.1.1:1'\nhttp-listen = '1.1.1.1:2'\nbootstrap = true\n[tuning]\nheartbeat = '70ms'";
+    let text = "listen = '1.1.1.1:1'\nhttp-listen = '1.1.1.1:2'\njoin = true\n[tuning]\nheartbeat = '70ms'";
     let mut line = MINIMAL_FLAGS.to_vec();
     line.extend(["--listen", "2.2.2.2:9", "--insecure"]);
     let settings = Settings::merge(parse_flags(&line), parse_toml(text).unwrap()).unwrap();
     assert_eq!(settings.listen, "2.2.2.2:9");
     assert_eq!(settings.http_listen, "1.1.1.1:2");
     assert_eq!(settings.peer_listen, PEER_LISTEN_DEFAULT);
-    assert!(settings.node.bootstrap);
+    assert!(settings.node.join);
     assert_eq!(settings.node.tuning.heartbeat, Duration::from_millis(70));
-    line.push("--bootstrap=false");
-    assert!(!Settings::merge(parse_flags(&line), parse_toml(text).unwrap()).unwrap().node.bootstrap);
+    line.push("--join=false");
+    assert!(!Settings::merge(parse_flags(&line), parse_toml(text).unwrap()).unwrap().node.join);
 }
 
 #[test]
@@ -212,7 +214,7 @@ fn config_file_accepts_bom_utf16_and_any_line_ending() {
 
 #[test]
 fn config_accepts_common_value_formats_and_explains_invalid_ones() {
-    let rest = "node-id = \"1\"\ndata-dir = '/data'\nbootstrap = 'true'\nlisten = ' 1.1.1.1:1'\n";
+    let rest = "node-id = \"1\"\ndata-dir = '/data'\njoin = 'true'\nlisten = ' 1.1.1.1:1'\n";
     for peers in [
         "peers = '1=a:1, 2 = b:1,'",
         "peers = ['1=a:1', '2=b:1']",
@@ -224,7 +226,7 @@ fn config_accepts_common_value_formats_and_explains_invalid_ones() {
         let text = format!("{rest}insecure = true\npeer-listen = '0.0.0.0:2'\n{peers}");
         let settings = Settings::merge(parse_flags(&[]), parse_toml(&text).unwrap()).unwrap();
         assert_eq!(settings.node.peers, BTreeMap::from([(1, "a:1".into()), (2, "b:1".into())]), "{peers}");
-        assert_eq!((settings.node.bootstrap, settings.listen.as_str()), (true, "1.1.1.1:1"));
+        assert_eq!((settings.node.join, settings.listen.as_str()), (true, "1.1.1.1:1"));
     }
     for (text, expected) in [
         ("[tuning]\nheartbeat = 100", "use \"100ms\""),
@@ -250,10 +252,9 @@ fn sizes_keywords_and_booleans_accept_common_spellings() {
         assert_eq!(load_config(text.as_bytes()).unwrap().frontend.memory_max, Some(2 << 30), "{size}");
     }
     for value in ["true", "'TRUE'", "'yes'", "'on'", "1"] {
-        let text =
-            format!("{MINIMAL_CONFIG}bootstrap = {value}\nlog-format = 'JSON '\n[redis]\nset-without-ttl = 'Allow'");
+        let text = format!("{MINIMAL_CONFIG}join = {value}\nlog-format = 'JSON '\n[redis]\nset-without-ttl = 'Allow'");
         let settings = load_config(text.as_bytes()).unwrap();
-        assert!(settings.node.bootstrap && settings.log_format == LogFormat::Json, "{value}");
+        assert!(settings.node.join && settings.log_format == LogFormat::Json, "{value}");
         assert_eq!(settings.frontend.redis.set_without_ttl, SetWithoutTtl::Allow);
     }
 }
@@ -366,39 +367,6 @@ fn hostname_node_id_works_from_flag_and_file() {
             }
         }
     }
-}
-
-#[test]
-fn restore_settings_are_validated_before_startup() {
-    let dir = tempfile::tempdir().unwrap();
-    let path = dir.path().join("backup").to_string_lossy().into_owned();
-    let mut line = MINIMAL_FLAGS.to_vec();
-    line.extend(["--restore", &path]);
-    let restore_error = |text: &str| {
-        std::fs::write(&path, text).unwrap();
-        merge_error(&line)
-    };
-    for (text, expected) in [
-        ("", "is empty"),
-        ("[limits]", "not a Leasehold backup"),
-        ("# Backup of a Leasehold cluster\n", "this backup is truncated"),
-    ] {
-        let message = restore_error(text);
-        assert!(message.starts_with("restore: ") && message.contains(expected), "{message}");
-    }
-    let grace_period_error = merge_error(&[&MINIMAL_FLAGS[..], &["--quiet", "1h"]].concat());
-    assert!(
-        grace_period_error.starts_with("grace-period: ") && grace_period_error.contains("bootstrap"),
-        "{grace_period_error}"
-    );
-    let restore = |extra_flags: &[&str]| {
-        let line = [&MINIMAL_FLAGS[..], &["--bootstrap"], extra_flags].concat();
-        Settings::merge(parse_flags(&line), File::default()).unwrap().node.restore.map(|restore| restore.grace_period)
-    };
-    assert_eq!(restore(&[]), None);
-    assert_eq!(restore(&["--quiet", "1h"]), Some(Some(Duration::from_secs(3_600))));
-    assert_eq!(restore(&["--grace-period", "1h"]), Some(Some(Duration::from_secs(3_600))));
-    assert_eq!(restore(&["--holders-stopped"]), Some(Some(Duration::ZERO)));
 }
 
 #[test]

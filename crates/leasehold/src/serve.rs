@@ -10,7 +10,7 @@ use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::os;
 use leasehold_cli_support::signals::Signals;
 use leasehold_cli_support::{output, output_queue};
-use leasehold_consensus::{Node, StartError, StopReason, belongs_to_cluster, check_restore, runtime};
+use leasehold_consensus::{Node, StartError, StopReason, belongs_to_cluster, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, RedisListeners};
 use leasehold_platform::net::Listener;
 use leasehold_platform::tls::Protocol;
@@ -68,14 +68,13 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
             return Err(Failure::usage(reason));
         }
         // A start only warns, because the node may join a cluster instead.
-        if let Some(Err(problem)) = &settings.node.bootstrap_from
+        if let Some(Err(problem)) = &settings.node.rehearse_from
             && !belongs_to_cluster(&settings.node.data_dir)
         {
-            return Err(Failure::usage(format!("{}: {problem}", settings.node.backup_setting())));
+            return Err(Failure::usage(format!("rehearse-from: {problem}")));
         }
-        let warnings = check_restore(&settings.node).await.map_err(|error| start_failure(&error))?;
         let file_warnings = service_user::check_files(&settings.files, &settings.node.data_dir)?;
-        for warning in settings.warnings.iter().chain(&warnings).chain(&file_warnings) {
+        for warning in settings.warnings.iter().chain(&file_warnings) {
             output::print_notice(&format!("leasehold: {warning}"));
         }
         output::print_output(&settings.summary());

@@ -144,7 +144,9 @@ impl LocalNode {
         command.args(["serve", "--node-id", &self.id.to_string(), "--data-dir"]).arg(&self.data_dir);
         command.args(["--listen", client, "--peer-listen", peer, "--http-listen", http]);
         command.args(redis.iter().flat_map(|redis| ["--redis-listen", redis]));
-        command.args(["--peers", &self.peers, "--bootstrap"]).args(&self.flags).envs(self.variables.iter().cloned());
+        // As a variable, so that `flags` can override it.
+        command.env("LEASEHOLD_BOOTSTRAP", "true");
+        command.args(["--peers", &self.peers]).args(&self.flags).envs(self.variables.iter().cloned());
         // A node that ends with this process is shielded from the terminal's signals, so that this process controls its
         // shutdown. Any other node must receive Ctrl-C.
         if self.flags.iter().any(|flag| flag == END_WITH_PARENT_FLAG) {

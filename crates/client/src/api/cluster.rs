@@ -112,7 +112,7 @@ async fn request_removal(options: &ClientOptions, request: RemoveNodeRequest) ->
     call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)
 }
 
-/// Returns the contents of a backup file for `leasehold serve --restore`. It contains limits and members, but no locks.
+/// Returns the contents of a backup file for [`init_cluster`](crate::init_cluster). It contains limits and members, but no locks.
 /// Endpoints are tried in turn until one responds.
 pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
     let call = call_cluster_service(options, CallKind::Read, |client| async move {

@@ -1,8 +1,8 @@
 //! Ends the grace period of a restored cluster.
 //!
 //! The grace period ends only when its time has elapsed and all nodes in the leader's `--peers` are voters. The second
-//! condition ensures that two nodes that were both started with a restore, and cannot reach each other, never both
-//! grant locks.
+//! condition ensures that the node that restored the cluster never grants locks on its own, while its peers could
+//! still be made part of another cluster.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -7,7 +7,8 @@ use leasehold_proto::peer as pb;
 use pb::join_progress::State;
 use tonic::Code;
 
-use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, MembershipState, PeerResponses};
+use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, MembershipState};
+use crate::cluster::peer_survey::PeerResponses;
 use crate::storage::identity::Identity;
 use crate::storage::remedy::CHECK_NODES_ADVICE;
 use crate::transport::ConnectionPurpose;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use leasehold_platform::net::host_of;
 use parking_lot::Mutex;
 
-use crate::cluster::bootstrap::is_hostname;
+use crate::cluster::peer_survey::is_hostname;
 use crate::types::NodeNumber;
 
 /// The size that this node last read, and acts on. `None` if it has no file, or cannot read it.

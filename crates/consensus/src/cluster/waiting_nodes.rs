@@ -65,7 +65,7 @@ pub(crate) async fn report_until_member(options: &NodeOptions, state: &Mutex<Mem
         tokio::time::sleep(REPORT_INTERVAL).await;
         let reason = match &*state.lock() {
             MembershipState::Member => return,
-            MembershipState::Bootstrapping(_) => continue,
+            MembershipState::AwaitingInit(_) | MembershipState::Bootstrapping(_) => continue,
             MembershipState::Joining(reason) => reason.clone(),
         };
         let report = pb::WaitingNode { node: options.node_id, peer_address: options.peer_address.clone(), reason };

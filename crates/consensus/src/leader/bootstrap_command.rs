@@ -14,12 +14,14 @@ use std::time::Duration;
 
 use leasehold_state_machine::{
     BootstrapCluster, ChangeAccess, ClusterId, Command, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, Limits, Operation,
-    Principal, RAISED_COUNTER_MAX, RestoreCluster, Setting,
+    Principal, RAISED_COUNTER_MAX, RestoreCluster, Setting, codec,
 };
 
 use crate::apply::published::PublishedState;
-use crate::options::{NodeOptions, RestoreOptions};
+use crate::options::NodeOptions;
 use crate::storage::backup::Backup;
+use crate::storage::init_record::InitRecord;
+use crate::storage::restore_options::RestoreOptions;
 use crate::transport::peer_clocks::PeerClocks;
 use crate::types::clock::EARLIEST_VALID_TIME;
 
@@ -30,6 +32,10 @@ const TOKENS_PER_SECOND: u128 = 1 << 20;
 
 /// A backup's timestamp is rounded down to a multiple of this.
 const BACKUP_TIME_RESOLUTION: Duration = Duration::from_secs(1);
+
+/// The limit for the first command. The margin is for the rest of its entry, and for numbers that grow by the time it is
+/// written.
+const COMMAND_BYTES_MAX: usize = codec::BATCH_BYTES_MAX - (64 << 10);
 
 /// The wall clock is too far behind to seed the counters.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -47,117 +53,112 @@ pub(crate) enum ClockBehindError {
     BeforeBackup { seconds: u64 },
 }
 
-/// What a new cluster starts from.
-#[derive(Clone, Default)]
-enum Origin {
-    #[default]
-    Empty,
-    Restore(Arc<RestoreOptions>),
-    /// `bootstrap-from`, or why its backup cannot be used. It applies only if a node has begun to restore, and not to a
-    /// cluster that a node without that setting has formed.
-    RestoreIfLost(Result<Arc<RestoreOptions>, String>),
-}
-
 /// Builds the bootstrap or restore command, in case this node has to propose it.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub(crate) struct BootstrapCommand {
-    origin: Origin,
-    is_rehearsal: bool,
+    init_record: Arc<InitRecord>,
     requires_tokens: bool,
     drift_max_ppm: u32,
 }
 
 impl BootstrapCommand {
-    pub(crate) fn new(options: &NodeOptions) -> Self {
-        let from_backup = |backup| Arc::new(RestoreOptions { backup: Some(backup), grace_period: None });
-        let origin = match (options.restore.clone(), options.bootstrap_from.clone()) {
-            (Some(restore), _) => Origin::Restore(Arc::new(restore)),
-            (None, Some(backup)) => Origin::RestoreIfLost(
-                backup.map(from_backup).map_err(|problem| format!("{}: {problem}", options.backup_setting())),
-            ),
-            (None, None) => Origin::Empty,
-        };
-        Self {
-            origin,
-            is_rehearsal: options.is_rehearsal,
-            requires_tokens: options.bootstrap_requires_tokens,
-            drift_max_ppm: options.tuning.drift_max_ppm,
-        }
+    pub(crate) fn new(options: &NodeOptions, init_record: Arc<InitRecord>) -> Self {
+        let (requires_tokens, drift_max_ppm) = (options.bootstrap_requires_tokens, options.tuning.drift_max_ppm);
+        Self { init_record, requires_tokens, drift_max_ppm }
     }
 
     /// Returns the commands of the cluster's first entry. `level` is the highest format level that all initial members
     /// support.
     pub(crate) fn build(&self, cluster: ClusterId, unix: Duration, level: u32) -> Result<Vec<Command>, String> {
-        if let (Origin::RestoreIfLost(Err(problem)), true) = (&self.origin, cluster.is_restored()) {
-            return Err(format!("{problem}. Correct that, and restart this node"));
+        let restore = self.init_record.pending().and_then(|init| init.restore);
+        // An empty cluster would at once grant the locks that clients of the lost one still hold.
+        if cluster.is_restored() && restore.is_none() {
+            let problem = "this node began a restore, and has lost its copy of the backup: move its data directory \
+                           aside, restart it, and repeat `leasehold cluster init --from BACKUP`";
+            return Err(problem.to_owned());
         }
-        let mut commands =
-            vec![Command::new(self.build_operation(cluster, unix, level).map_err(|error| error.to_string())?)];
-        if self.requires_tokens {
+        let operation = build_operation(restore.as_deref(), cluster, unix, level, self.drift_max_ppm);
+        let mut commands = vec![Command::new(operation.map_err(|error| error.to_string())?)];
+        // A backup has its own setting, which the clients of the lost cluster rely on.
+        if self.requires_tokens && restore.is_none_or(|restore| restore.backup.is_none()) {
             let require = Command::new(Operation::ChangeAccess(ChangeAccess::RequireToken { enabled: true }));
             commands.push(Command { principal: Some(Principal::ClusterSecret.to_text()), ..require });
         }
         Ok(commands)
     }
 
-    /// Returns the first token and lease number of a cluster that is bootstrapped at Unix time `unix`.
-    pub(crate) fn initial_counter(&self, unix: Duration) -> Result<u64, ClockBehindError> {
-        let start = counter_from_clock(unix)?;
-        let (Origin::Restore(restore) | Origin::RestoreIfLost(Ok(restore))) = &self.origin else { return Ok(start) };
-        let Some(backup) = &restore.backup else { return Ok(start) };
-        let backup_time = Duration::from_secs(backup.created_at_s);
-        let Some(elapsed) = unix.checked_sub(backup_time) else {
-            return Err(ClockBehindError::BeforeBackup { seconds: (backup_time - unix).as_secs().max(1) });
-        };
-        // The lost cluster may have kept issuing tokens after the backup. The backup's timestamp is rounded down to
-        // whole seconds.
-        Ok(start.max(backup.next_number.saturating_add(time_to_counter(elapsed + BACKUP_TIME_RESOLUTION))))
-    }
-
-    fn build_operation(&self, cluster: ClusterId, unix: Duration, level: u32) -> Result<Operation, ClockBehindError> {
-        let counter_start = self.initial_counter(unix)?;
-        let restore = match &self.origin {
-            Origin::Restore(restore) => restore,
-            Origin::RestoreIfLost(Ok(restore)) if cluster.is_restored() => restore,
-            Origin::Empty | Origin::RestoreIfLost(_) => {
-                let limits = Limits::default();
-                return Ok(Operation::Bootstrap(BootstrapCluster { cluster, counter_start, limits, level }));
-            }
-        };
-        let backup = restore.backup.as_ref();
-        let counter_start =
-            provisional_counter(backup).filter(|_| level >= LEVEL_RAISE_COUNTERS).unwrap_or(counter_start);
-        let limits = backup.map(|backup| backup.limits.clone()).unwrap_or_default();
-        let grace_period = restore.grace_period.unwrap_or_else(|| {
-            let ttl_max = backup.map_or(Duration::from_millis(limits.ttl_ms_max), |backup| backup.ttl_max());
-            // The longest time that a lease can last (RULES.md, M40).
-            ttl_max + ttl_max * (2 * self.drift_max_ppm) / 1_000_000
-        });
-        let mut settings = backup.map(|backup| backup.settings.clone()).unwrap_or_default();
-        for setting in &mut settings {
-            // A backup has no history, so with its old start time every tracked job would be overdue.
-            if let Setting::Tracked(pattern) = setting {
-                pattern.since_unix_ms = u64::try_from(unix.as_millis()).unwrap_or_default();
-            }
+    /// Checks that the first command fits into a log entry.
+    pub(crate) fn check_size(
+        &self,
+        restore: Option<&RestoreOptions>,
+        unix: Duration,
+        level: u32,
+    ) -> Result<(), String> {
+        let operation = build_operation(restore, ClusterId(1), unix, level, self.drift_max_ppm);
+        let bytes = codec::encode_command(&Command::new(operation.map_err(|error| error.to_string())?)).len();
+        if bytes > COMMAND_BYTES_MAX {
+            return Err(format!("the backup needs a log entry of {bytes} bytes, but the limit is {COMMAND_BYTES_MAX}"));
         }
-        // An old node stops as soon as it reads that its cluster was replaced, so a rehearsal must not store that. The
-        // setting and the id differ only if the node was restarted with another setting before it wrote this entry.
-        let replaced = backup.filter(|_| !self.is_rehearsal && !cluster.is_rehearsal());
-        Ok(Operation::Restore(RestoreCluster {
-            bootstrap: BootstrapCluster { cluster, counter_start, limits, level },
-            limit_overrides: backup.map(|backup| backup.limit_overrides.clone()).unwrap_or_default(),
-            grace_period_ms: u64::try_from(grace_period.as_millis()).unwrap_or(u64::MAX),
-            replaced_clusters: replaced.map(|backup| backup.clusters_to_replace()).unwrap_or_default(),
-            access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
-            token_required: backup.is_some_and(|backup| backup.access_required),
-            settings,
-            pattern_states: backup
-                .filter(|_| level >= LEVEL_PATTERN_STATES)
-                .map(|backup| backup.pattern_states.clone())
-                .unwrap_or_default(),
-            redis_moves: backup.map(|backup| backup.redis_moves.clone()).unwrap_or_default(),
-        }))
+        Ok(())
     }
+}
+
+/// Returns the first token and lease number of a cluster that is bootstrapped at Unix time `unix`.
+pub(crate) fn initial_counter(restore: Option<&RestoreOptions>, unix: Duration) -> Result<u64, ClockBehindError> {
+    let start = counter_from_clock(unix)?;
+    let Some(backup) = restore.and_then(|restore| restore.backup.as_ref()) else { return Ok(start) };
+    let backup_time = Duration::from_secs(backup.created_at_s);
+    let Some(elapsed) = unix.checked_sub(backup_time) else {
+        return Err(ClockBehindError::BeforeBackup { seconds: (backup_time - unix).as_secs().max(1) });
+    };
+    // The lost cluster may have kept issuing tokens after the backup. The backup's timestamp is rounded down to whole
+    // seconds.
+    Ok(start.max(backup.next_number.saturating_add(time_to_counter(elapsed + BACKUP_TIME_RESOLUTION))))
+}
+
+fn build_operation(
+    restore: Option<&RestoreOptions>,
+    cluster: ClusterId,
+    unix: Duration,
+    level: u32,
+    drift_max_ppm: u32,
+) -> Result<Operation, ClockBehindError> {
+    let counter_start = initial_counter(restore, unix)?;
+    let Some(restore) = restore else {
+        let limits = Limits::default();
+        return Ok(Operation::Bootstrap(BootstrapCluster { cluster, counter_start, limits, level }));
+    };
+    let backup = restore.backup.as_ref();
+    let counter_start = provisional_counter(backup).filter(|_| level >= LEVEL_RAISE_COUNTERS).unwrap_or(counter_start);
+    let limits = backup.map(|backup| backup.limits.clone()).unwrap_or_default();
+    let grace_period = restore.grace_period.unwrap_or_else(|| {
+        let ttl_max = backup.map_or(Duration::from_millis(limits.ttl_ms_max), |backup| backup.ttl_max());
+        // The longest time that a lease can last (RULES.md, M40).
+        ttl_max + ttl_max * (2 * drift_max_ppm) / 1_000_000
+    });
+    let mut settings = backup.map(|backup| backup.settings.clone()).unwrap_or_default();
+    for setting in &mut settings {
+        // A backup has no history, so with its old start time every tracked job would be overdue.
+        if let Setting::Tracked(pattern) = setting {
+            pattern.since_unix_ms = u64::try_from(unix.as_millis()).unwrap_or_default();
+        }
+    }
+    // An old node stops as soon as it reads that its cluster was replaced, so a rehearsal must not store that.
+    let replaced = backup.filter(|_| !cluster.is_rehearsal());
+    Ok(Operation::Restore(RestoreCluster {
+        bootstrap: BootstrapCluster { cluster, counter_start, limits, level },
+        limit_overrides: backup.map(|backup| backup.limit_overrides.clone()).unwrap_or_default(),
+        grace_period_ms: u64::try_from(grace_period.as_millis()).unwrap_or(u64::MAX),
+        replaced_clusters: replaced.map(|backup| backup.clusters_to_replace()).unwrap_or_default(),
+        access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
+        token_required: backup.is_some_and(|backup| backup.access_required),
+        settings,
+        pattern_states: backup
+            .filter(|_| level >= LEVEL_PATTERN_STATES)
+            .map(|backup| backup.pattern_states.clone())
+            .unwrap_or_default(),
+        redis_moves: backup.map(|backup| backup.redis_moves.clone()).unwrap_or_default(),
+    }))
 }
 
 /// Returns the initial counter value of a restored cluster. [`counter_after_grace_period`] raises it later.
@@ -239,22 +240,20 @@ mod tests {
             (EARLIEST_VALID_TIME.as_secs() + 100, (EARLIEST_VALID_TIME.as_secs() + 5_000) << 20);
         let backup = Backup { created_at_s, next_number, ..sample_backup() };
         let restore = RestoreOptions { backup: Some(backup), grace_period: None };
-        let command =
-            BootstrapCommand { origin: Origin::Restore(Arc::new(restore)), drift_max_ppm: 1_000, ..Default::default() };
-        let at = |second| command.initial_counter(Duration::from_secs(second));
+        let at = |second| initial_counter(Some(&restore), Duration::from_secs(second));
         assert_eq!(at(created_at_s), Ok(next_number + (1 << 20)));
         assert_eq!(at(created_at_s + 9), Ok(next_number + (10 << 20)));
         let error = at(created_at_s - 3).unwrap_err();
         assert_eq!(error, ClockBehindError::BeforeBackup { seconds: 3 });
         assert!(error.to_string().contains("3 s behind the backup's timestamp"), "{error}");
         let Ok(Operation::Restore(restored)) =
-            command.build_operation(ClusterId(5), Duration::from_secs(created_at_s), 3)
+            build_operation(Some(&restore), ClusterId(5), Duration::from_secs(created_at_s), 3, 1_000)
         else {
             panic!("not a restore")
         };
         assert_eq!(restored.grace_period_ms, 86_400_000 + 172_800, "one day plus clock drift");
         let Ok(Operation::Restore(ahead)) =
-            command.build_operation(ClusterId(5), Duration::from_secs(created_at_s + 9), 4)
+            build_operation(Some(&restore), ClusterId(5), Duration::from_secs(created_at_s + 9), 4, 1_000)
         else {
             panic!("not a restore")
         };
@@ -265,10 +264,10 @@ mod tests {
     #[test]
     fn pattern_states_are_restored_only_by_nodes_that_support_them() {
         let backup = Backup { pattern_states: vec![Default::default()], ..sample_backup() };
-        let restore = Arc::new(RestoreOptions { backup: Some(backup), grace_period: None });
-        let command = BootstrapCommand { origin: Origin::Restore(restore), ..Default::default() };
-        let required_level =
-            |level| command.build_operation(ClusterId(5), EARLIEST_VALID_TIME, level).unwrap().required_level();
+        let restore = RestoreOptions { backup: Some(backup), grace_period: None };
+        let required_level = |level| {
+            build_operation(Some(&restore), ClusterId(5), EARLIEST_VALID_TIME, level, 0).unwrap().required_level()
+        };
         assert_eq!([5, 6].map(required_level), [3, LEVEL_PATTERN_STATES]);
     }
 

@@ -5,6 +5,7 @@ pub(crate) mod cluster_size;
 mod disk;
 mod exited_members;
 mod health;
+mod init;
 mod log_compaction;
 mod memory;
 pub(crate) mod metrics;
@@ -48,15 +49,14 @@ use crate::apply::checkpointer::Checkpointer;
 use crate::apply::published::PublishedState;
 use crate::apply::snapshots::SnapshotStore;
 use crate::apply::state_ahead::StateAheadOfLog;
-use crate::cluster::bootstrap::MembershipState;
+use crate::cluster::bootstrap::{Bootstrap, MembershipState};
 use crate::cluster::changes::MembershipChanger;
 use crate::cluster::grace_period;
-use crate::cluster::restore::REHEARSAL_NOTICE;
 use crate::cluster::size_limit::SharedClusterSize;
 use crate::cluster::waiting_nodes::WaitingNodes;
 use crate::integrity::divergence::DivergenceStats;
 use crate::integrity::driver::Integrity;
-use crate::leader::bootstrap_command::BootstrapCommand;
+use crate::leader::bootstrap_command::initial_counter;
 use crate::leader::failover::driver::FailoverDriver;
 use crate::leader::failover::monitor::StallMonitor;
 use crate::leader::forward::Forwarder;
@@ -74,8 +74,10 @@ use crate::raft::{Raft, membership};
 use crate::storage::backup::Backup;
 use crate::storage::data_dir::DataDir;
 use crate::storage::identity::IdentityFile;
+use crate::storage::init_record::InitRecord;
 use crate::storage::log::LogStore;
 use crate::transport::Transport;
+use crate::transport::rehearsal::REHEARSAL_NOTICE;
 use crate::types::clock::deadline_after;
 use crate::types::{Member, NodeNumber, RaftId, ReadError, StopReason, voter_members};
 
@@ -94,6 +96,7 @@ pub struct Node {
 struct RaftInstance {
     context: NodeContext,
     raft: Raft,
+    bootstrap: Arc<Bootstrap>,
     leadership: Arc<Leadership>,
     stalls: Arc<StallMonitor>,
     failover: Arc<FailoverDriver>,
@@ -139,7 +142,7 @@ struct NodeContext {
     /// Describes the unreachable members while there is no quorum.
     no_quorum_reason: Arc<Mutex<Option<Arc<str>>>>,
     known_leader: KnownLeader,
-    bootstrap_command: BootstrapCommand,
+    init_record: Arc<InitRecord>,
     peer_listener: PeerListener,
     query_handler: QueryHandler,
     /// Cancels all tasks of the node.
@@ -246,7 +249,7 @@ impl Node {
         let is_bootstrapped = instance.published.state.read().cluster().is_some();
         if !is_bootstrapped
             && instance.options.bootstrap
-            && let Err(error) = instance.bootstrap_command.initial_counter(instance.options.clock.unix_time())
+            && let Err(error) = initial_counter(None, instance.options.clock.unix_time())
         {
             return Readiness::NotReady(error.to_string());
         }
@@ -255,7 +258,7 @@ impl Node {
         if let Some(reason) = instance.joining_reason() {
             return Readiness::Unavailable(reason);
         }
-        if let Some(reason) = instance.stall_reason() {
+        if let Some(reason) = instance.awaiting_init_reason().or_else(|| instance.stall_reason()) {
             return Readiness::NotReady(reason);
         }
         if instance.leadership.known_leader().borrow().is_none() {
@@ -388,14 +391,9 @@ impl RaftInstance {
         let left_ms = self.published.state.read().grace_period_left_ms()?;
         let missing = grace_period::missing_voters(&self.raft, &self.transport.address_book);
         let remaining = grace_period::describe_remaining(left_ms, &missing);
-        // If `--restore` was left on the command line, a node whose data was wiped may have started a second cluster
-        // next to its original one.
-        let foreign_advice = self.integrity.state().foreign_cluster.describe().map(|description| {
-            format!(
-                ". However, {description}. If clients are using locks on those nodes, stop this node, move its data \
-                 directory aside, and start it without --restore, --grace-period and --holders-stopped"
-            )
-        });
+        // The grace period must not be cut short while another cluster may be granting the same locks.
+        let foreign_advice =
+            self.integrity.state().foreign_cluster.describe().map(|nodes| format!(". However, {nodes}"));
         let advice = foreign_advice.unwrap_or_else(|| grace_period::shorten_hint(left_ms).to_owned());
         Some(format!("the cluster was restored, and {remaining}{advice}"))
     }

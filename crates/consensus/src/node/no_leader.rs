@@ -37,7 +37,7 @@ impl RaftInstance {
         let state = self.membership_state.lock().clone();
         match state {
             MembershipState::Member => self.no_quorum_reason.lock().clone(),
-            MembershipState::Bootstrapping(_) | MembershipState::Joining(_) => {
+            MembershipState::AwaitingInit(_) | MembershipState::Bootstrapping(_) | MembershipState::Joining(_) => {
                 status::describe_problem(None, &state, &[]).map(Arc::from)
             }
         }
@@ -49,7 +49,7 @@ impl RaftInstance {
         match &*self.membership_state.lock() {
             MembershipState::Joining(why) => Some(why.clone()),
             MembershipState::Bootstrapping(why) if self.raft.node_id().is_joined() => Some(why.clone()),
-            MembershipState::Bootstrapping(_) | MembershipState::Member => None,
+            MembershipState::AwaitingInit(_) | MembershipState::Bootstrapping(_) | MembershipState::Member => None,
         }
     }
 

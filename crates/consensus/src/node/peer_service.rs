@@ -19,7 +19,9 @@ use crate::apply::applier;
 use crate::apply::published::PublishedState;
 use crate::apply::snapshots::SnapshotStore;
 use crate::cluster::admission::Admission;
+use crate::cluster::bootstrap::Bootstrap;
 use crate::cluster::grace_period;
+use crate::cluster::init::InitError;
 use crate::cluster::remove::{NodeRemover, RemoveOutcome};
 use crate::cluster::waiting_nodes::WaitingNodes;
 use crate::integrity::driver::{Integrity, hashes};
@@ -39,6 +41,7 @@ use crate::raft::network::Network;
 use crate::raft::stance::StuckReason;
 use crate::storage::identity::{Identity, IdentityFile};
 use crate::storage::log::LogStore;
+use crate::storage::restore_options::RestoreOptions;
 use crate::transport::convert::{self, MalformedMessage};
 use crate::transport::{
     ADDRESS_HEADER, FROM_HEADER, HEARTBEATS_HEADER, PeerId, TO_HEADER, Transport, parse_cluster_header,
@@ -71,8 +74,7 @@ pub(crate) struct PeerService {
     pub(crate) integrity: Arc<Integrity>,
     pub(crate) client_address: String,
     pub(crate) leader_priority: u32,
-    /// Whether this node has `bootstrap-from` or `rehearse-from`.
-    pub(crate) has_backup: bool,
+    pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) stop: CancellationToken,
 }
 
@@ -246,7 +248,7 @@ impl Peer for PeerService {
         }
         let requester = parse_peer_header(request.metadata(), FROM_HEADER).map(|from| from.node);
         let promise = requester.ok().and_then(|requester| self.network.acks.get(requester));
-        let (own, pending_cluster) = (self.identity.get(), self.identity.pending_cluster());
+        let own = self.identity.get();
         // Call these before borrowing the metrics. Borrowing them twice in one task can deadlock with a waiting writer.
         let role = self.leadership.role();
         let suspends_priorities = self.leadership.suspends_priorities();
@@ -270,7 +272,7 @@ impl Peer for PeerService {
         Ok(Response::new(pb::IdentifyResponse {
             node_id: own.node_id.0,
             incarnation: own.incarnation,
-            cluster_id: own.cluster.or(pending_cluster).map(|cluster| cluster.to_string()),
+            cluster_id: own.cluster.map(|cluster| cluster.to_string()),
             members: members.collect(),
             address: self.client_address.clone(),
             applied: self.published.applied_index(),
@@ -281,7 +283,6 @@ impl Peer for PeerService {
             membership_at: committed.log_id().map(|id| id.index),
             voters: committed.membership().voter_ids().map(|id| id.0).collect(),
             listed: book.configured_nodes(),
-            founds_anew: pending_cluster.is_some(),
             awaited,
             replaced,
             encryption: self.transport.tls_mode().to_owned(),
@@ -302,9 +303,25 @@ impl Peer for PeerService {
             progress,
             cluster_size: *self.admission.cluster_size.lock(),
             waiting: self.waiting_nodes.current(),
-            has_backup: self.has_backup,
             is_rehearsal: self.identity.is_rehearsal(),
         }))
+    }
+
+    async fn init(&self, request: Request<pb::InitRequest>) -> RpcResult<pb::InitResponse> {
+        let (own, to) = (self.identity.get(), parse_peer_header(request.metadata(), TO_HEADER)?);
+        if (to.node, to.incarnation) != (own.node_id, own.incarnation) {
+            return Err(Status::unavailable("the request is for another node or data directory"));
+        }
+        let restore = request.get_ref().restore.as_deref().map(RestoreOptions::parse).transpose();
+        let restore = restore.map_err(Status::failed_precondition)?;
+        self.run_until_stopped(async {
+            let outcome = self.bootstrap.init(restore.as_ref()).await.map_err(|error| match error {
+                InitError::Unavailable(reason) => Status::unavailable(reason),
+                InitError::Rejected(reason) => Status::failed_precondition(reason),
+            })?;
+            Ok(Response::new(pb::InitResponse { cluster_id: outcome.cluster.to_string(), changed: outcome.is_changed }))
+        })
+        .await
     }
 
     async fn echo(&self, request: Request<pb::EchoRequest>) -> RpcResult<pb::EchoResponse> {

@@ -18,9 +18,8 @@ use crate::apply::observer::ApplyObserver;
 use crate::apply::published::PublishedState;
 use crate::apply::recovery::recover;
 use crate::apply::snapshots::SnapshotStore;
-use crate::cluster::bootstrap::MembershipState;
+use crate::cluster::bootstrap::{Bootstrap, MembershipState};
 use crate::cluster::changes::MembershipChanger;
-use crate::cluster::restore;
 use crate::cluster::waiting_nodes::WaitingNodes;
 use crate::integrity::driver::Integrity;
 use crate::leader::bootstrap_command::BootstrapCommand;
@@ -38,9 +37,11 @@ use crate::raft::network::Network;
 use crate::raft::{Raft, config};
 use crate::storage::data_dir::DataDir;
 use crate::storage::identity::IdentityFile;
+use crate::storage::init_record::InitRecord;
 use crate::storage::{move_aside, past_addresses, stop_marker};
 use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
+use crate::transport::rehearsal::REHEARSAL_NOTICE;
 use crate::types::clock::EARLIEST_VALID_TIME;
 use crate::types::timing::AdaptiveTiming;
 use crate::types::{StartError, term};
@@ -82,18 +83,13 @@ impl Node {
         move_aside::move_if_conflicting(&options.data_dir, &options.storage)?;
         stop_marker::check(&options.data_dir)?;
         let mut identity = IdentityFile::open(&options.data_dir, options.node_id)?;
-        identity.is_set_to_rehearse = options.is_rehearsal;
+        identity.is_set_to_rehearse = options.rehearse_from.is_some();
         if identity.is_rehearsal() {
-            tracing::warn!("{}", restore::REHEARSAL_NOTICE);
+            tracing::warn!("{REHEARSAL_NOTICE}");
         }
         let identity = Arc::new(identity);
         let recovered = recover(&data_dir, options.storage.clone(), options.level_max, options.tuning.deferral).await?;
-        if let Some(restore) = &options.restore {
-            restore::check_data_dir(restore, &options.data_dir, &identity, &recovered.state)?;
-            if !identity.get().node_id.is_joined() {
-                identity.begin_bootstrap();
-            }
-        }
+        let init_record = Arc::new(InitRecord::open(&options.data_dir, Arc::clone(&identity))?);
         let (clock, tuning) = (&options.clock, &options.tuning);
         let published =
             PublishedState::new(clock.clone(), recovered.state, tuning.drift_max_ppm, options.level_max, observer);
@@ -131,7 +127,7 @@ impl Node {
             waiting_nodes: WaitingNodes::default(),
             no_quorum_reason: Arc::default(),
             known_leader: KnownLeader::default(),
-            bootstrap_command: BootstrapCommand::new(&options),
+            init_record,
             peer_listener: PeerListener::default(),
             query_handler: QueryHandler::default(),
             shutdown: CancellationToken::new(),
@@ -143,7 +139,6 @@ impl Node {
         instance.serve_peers(peer_listener);
         instance.spawn_tasks();
         let node = Self { instance };
-        node.spawn_grace_period_task();
         node.spawn_cluster_size_task();
         Ok(node)
     }
@@ -173,7 +168,18 @@ impl RaftInstance {
         let stop = context.shutdown.child_token();
         let known_leader = context.known_leader.clone();
         let leadership = Leadership::start(&raft, published, network, tuning.election_max, known_leader, stop.clone());
-        let bootstrap_command = context.bootstrap_command.clone();
+        let bootstrap_command = BootstrapCommand::new(&context.options, Arc::clone(&context.init_record));
+        let bootstrap = Arc::new(Bootstrap {
+            raft: raft.clone(),
+            identity: Arc::clone(identity),
+            init_record: Arc::clone(&context.init_record),
+            transport: Arc::clone(transport),
+            options: context.options.clone(),
+            bootstrap_command: bootstrap_command.clone(),
+            published: Arc::clone(published),
+            started_at: context.options.clock.monotonic(),
+            membership_state: Arc::clone(&context.membership_state),
+        });
         let proposer = Proposer::start(Arc::clone(&leadership), Arc::clone(identity), bootstrap_command, stop.clone());
         let read_index = ReadIndexHandle::start(Arc::clone(&leadership), stop.clone());
         let integrity = Integrity::new(raft.clone(), Arc::clone(published), context.log.clone(), Arc::clone(transport));
@@ -185,6 +191,7 @@ impl RaftInstance {
             forwarder: Forwarder::new(Arc::clone(transport)),
             membership_changer: MembershipChanger::new(Arc::clone(&leadership)),
             raft,
+            bootstrap,
             leadership,
             proposer,
             read_index,

@@ -209,7 +209,9 @@ pub(crate) fn describe_problem(
     members: &[NodeState],
 ) -> Option<String> {
     match membership_state {
-        MembershipState::Bootstrapping(reason) => return Some(format!("cluster not formed yet: {reason}")),
+        MembershipState::AwaitingInit(reason) | MembershipState::Bootstrapping(reason) => {
+            return Some(format!("cluster not formed yet: {reason}"));
+        }
         MembershipState::Joining(reason) => return Some(format!("this node is not a member yet: {reason}")),
         MembershipState::Member => {}
     }

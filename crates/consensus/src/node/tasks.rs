@@ -8,7 +8,7 @@ use openraft::async_runtime::WatchReceiver as _;
 
 use super::RaftInstance;
 use crate::cluster::admission::Admission;
-use crate::cluster::bootstrap::{Bootstrap, BootstrapOutcome};
+use crate::cluster::bootstrap::BootstrapOutcome;
 use crate::cluster::grace_period::GracePeriodMonitor;
 use crate::cluster::removal_watch::RemovalWatcher;
 use crate::cluster::remove::NodeRemover;
@@ -71,7 +71,7 @@ impl RaftInstance {
             integrity: Arc::clone(&self.integrity),
             client_address: self.options.client_address.clone(),
             leader_priority: self.options.leader_priority,
-            has_backup: self.options.bootstrap_from.is_some(),
+            bootstrap: Arc::clone(&self.bootstrap),
             stop: self.stop.clone(),
         }
     }
@@ -96,6 +96,7 @@ impl RaftInstance {
         let checkpoints = self.checkpointer.run(self.options.tuning.checkpoint_interval, self.stop.clone(), fatal);
         self.tasks.lock().push(checkpoints);
         self.spawn(Self::bootstrap);
+        self.spawn_until_stopped(|node| async move { node.remove_init_record().await });
         self.spawn_until_stopped(|node| async move {
             waiting_nodes::report_until_member(&node.options, &node.membership_state, &node.transport).await;
         });
@@ -149,17 +150,7 @@ impl RaftInstance {
     }
 
     async fn bootstrap(self: Arc<Self>) {
-        let bootstrap = Bootstrap {
-            raft: self.raft.clone(),
-            identity: Arc::clone(&self.identity),
-            transport: Arc::clone(&self.transport),
-            options: self.options.clone(),
-            bootstrap_command: self.bootstrap_command.clone(),
-            published: Arc::clone(&self.published),
-            started_at: self.options.clock.monotonic(),
-            membership_state: Arc::clone(&self.membership_state),
-        };
-        match bootstrap.run(self.stop.clone()).await {
+        match self.bootstrap.run(self.stop.clone()).await {
             BootstrapOutcome::Member => {}
             BootstrapOutcome::Rejected(reason) => self.stop_with(reason),
             BootstrapOutcome::RaftIdChanged => {

@@ -202,6 +202,18 @@ impl Backup {
         })
     }
 
+    /// Removes the principals with the `admin` role, except those in `keep`, and returns their names. A backup cannot show
+    /// that a token was revoked after it was taken (RULES.md, M84). Fails if a name in `keep` is not an admin's.
+    pub fn remove_admins(&mut self, keep: &[String]) -> Result<Vec<String>, String> {
+        let is_admin = |entry: &AccessEntry| entry.role == Role::Admin;
+        let has_admin = |name: &String| self.principals.iter().any(|entry| is_admin(entry) && entry.name == *name);
+        if let Some(name) = keep.iter().find(|name| !has_admin(name)) {
+            return Err(format!("the backup has no admin named {name:?}"));
+        }
+        let removed = self.principals.extract_if(.., |entry| is_admin(entry) && !keep.contains(&entry.name));
+        Ok(removed.map(|entry| entry.name).collect())
+    }
+
     /// Returns the creation time in RFC 3339 format.
     #[must_use]
     pub fn format_created_at(&self) -> String {
@@ -382,7 +394,7 @@ impl SavedSetting {
     }
 }
 
-fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
+pub(crate) fn parse_cluster_id(text: &str) -> Result<ClusterId, String> {
     u128::from_str_radix(text, 16).map(ClusterId).map_err(|_| format!("{text:?} is not a cluster ID"))
 }
 

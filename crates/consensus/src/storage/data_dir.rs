@@ -12,7 +12,7 @@
 //! | `diverged` | exists if the state diverged from the cluster's | the node does not start while it exists |
 //! | `retired` | exists if another cluster replaced this one | the node does not start while it exists |
 //! | `outrun` | exists if the log conflicts with the cluster's | the data is still moved aside at startup |
-//! | `seen-serving` | exists if the cluster to restore was seen serving | nothing is restored while it exists |
+//! | `init` | the cluster that this node is forming, and its backup | the cluster is not formed |
 //! | `addresses`, `hosts` | past addresses of the nodes, and resolved host names | rewritten |
 
 use std::fs::File;

@@ -53,9 +53,6 @@ pub(crate) struct IdentityFile {
     path: PathBuf,
     current: Mutex<Identity>,
     has_been_voter: AtomicBool,
-    /// The id of the cluster that this node is about to bootstrap on its own. While it is set, peers must not treat the
-    /// node as new.
-    pending_cluster: Mutex<Option<ClusterId>>,
     /// Whether the node has `rehearse-from`.
     pub(crate) is_set_to_rehearse: bool,
 }
@@ -79,7 +76,7 @@ impl IdentityFile {
         };
         let has_been_voter = AtomicBool::new(data_dir.join(VOTED_FILE).exists());
         let current = Mutex::new(identity);
-        Ok(Self { path, current, has_been_voter, pending_cluster: Mutex::default(), is_set_to_rehearse: false })
+        Ok(Self { path, current, has_been_voter, is_set_to_rehearse: false })
     }
 
     /// Reads and validates the identity of a data directory. Returns `None` if the directory is new.
@@ -110,18 +107,6 @@ impl IdentityFile {
         Ok(Some(identity))
     }
 
-    /// Creates an identity without a file or a cluster, which is enough to call `Identify` on other nodes.
-    pub(crate) fn in_memory(node_id: NodeNumber) -> Self {
-        let current = Mutex::new(Identity { node_id: RaftId(node_id), incarnation: 0, cluster: None });
-        Self {
-            path: PathBuf::new(),
-            current,
-            has_been_voter: AtomicBool::new(false),
-            pending_cluster: Mutex::default(),
-            is_set_to_rehearse: false,
-        }
-    }
-
     pub(crate) fn get(&self) -> Identity {
         *self.current.lock()
     }
@@ -147,23 +132,6 @@ impl IdentityFile {
             // then.
             tracing::warn!(%error, "failed to record that this data directory belongs to a voter");
         }
-    }
-
-    /// Returns the cluster that this node is about to bootstrap on its own.
-    pub(crate) fn pending_cluster(&self) -> Option<ClusterId> {
-        *self.pending_cluster.lock()
-    }
-
-    /// Records that this node will restore a cluster on its own as soon as it can.
-    pub(crate) fn begin_bootstrap(&self) {
-        let new_id = if self.is_set_to_rehearse { ClusterId::for_rehearsal } else { ClusterId::for_restore };
-        let cluster = self.get().cluster.unwrap_or_else(|| new_id(random::rng().random()));
-        *self.pending_cluster.lock() = Some(cluster);
-    }
-
-    /// Clears the pending cluster, once this node or another one has completed the bootstrap.
-    pub(crate) fn end_bootstrap(&self) {
-        *self.pending_cluster.lock() = None;
     }
 
     /// Assigns and persists the Raft id for joining an existing cluster, and encodes the join time in the low bits of

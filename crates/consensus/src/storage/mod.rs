@@ -7,12 +7,13 @@ pub mod debug;
 pub(crate) mod descriptors;
 pub(crate) mod format_level;
 pub(crate) mod identity;
+pub(crate) mod init_record;
 pub(crate) mod join_date;
 pub(crate) mod log;
 pub(crate) mod move_aside;
 pub(crate) mod past_addresses;
 pub(crate) mod remedy;
-pub(crate) mod seen_serving;
+pub(crate) mod restore_options;
 pub(crate) mod stop_marker;
 
 pub(crate) use backend::disk_space;

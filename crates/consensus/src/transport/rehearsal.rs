@@ -13,6 +13,10 @@ use tonic::{Result, Status};
 
 use crate::storage::identity::IdentityFile;
 
+/// What the log and the status of a rehearsal report.
+pub(crate) const REHEARSAL_NOTICE: &str = "this cluster is a rehearsal: it has not replaced the cluster of its backup, so \
+     both can grant the same lock. Keep applications away from it";
+
 const REHEARSAL_HEADER: &str = "leasehold-rehearsal";
 
 pub(super) fn mark_request(identity: &IdentityFile, metadata: &mut MetadataMap) {
@@ -36,7 +40,7 @@ pub(super) fn check_response(identity: &IdentityFile, response: &pb::IdentifyRes
     if identity.is_rehearsal() && !response.is_rehearsal {
         return Err(Status::failed_precondition(
             "that node does not belong to this rehearsal. A rehearsal needs its own peers, each with rehearse-from. For \
-             a real restore, set bootstrap-from instead",
+             a real restore, remove that setting",
         ));
     }
     Ok(())

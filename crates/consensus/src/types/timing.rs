@@ -67,13 +67,6 @@ impl Default for AdaptiveTiming {
 }
 
 impl AdaptiveTiming {
-    /// Creates the timing for a process that does not probe its peers. Its calls allow for the longest round trip.
-    pub(crate) fn unmeasured() -> Self {
-        let timing = Self::default();
-        timing.0.lock().is_measuring = true;
-        timing
-    }
-
     /// Adapts all timeouts to the longest round trip. The configured election timeouts are minimums.
     pub(crate) fn update(
         &self,

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::{Clock, TimeSource, deadline_after};
 use leasehold_consensus::{
-    ApplyObserver, Node, NodeOptions, Readiness, RestoreOptions, StartError, StopReason, SubmitError, Tuning,
+    ApplyObserver, InitError, InitOutcome, Node, NodeOptions, Readiness, RestoreOptions, StartError, StopReason,
+    SubmitError, Tuning,
 };
 use leasehold_platform::net::Dialer;
 use leasehold_state_machine::{
@@ -70,8 +71,8 @@ pub(crate) struct Cluster {
     pub(crate) tuning: Tuning,
     /// Whether nodes started from now on may join as new members.
     pub(crate) allow_join: bool,
-    /// Restore options, by node.
-    pub(crate) restore_options: BTreeMap<u64, RestoreOptions>,
+    /// Whether nodes started from now on have `bootstrap`.
+    pub(crate) forms_by_itself: bool,
     /// Changes the options of the nodes that are started from now on.
     pub(crate) configure: Box<dyn Fn(&mut NodeOptions) + Send + Sync>,
     /// Shared by all nodes.
@@ -150,7 +151,7 @@ impl Cluster {
     ) -> Self {
         let temp_dirs = peers.keys().map(|id| (*id, TempDir::new().unwrap())).collect();
         let level_max = level_max.iter().copied().collect();
-        let (nodes, restore_options, clock_skews_s) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
+        let (nodes, clock_skews_s) = (BTreeMap::new(), BTreeMap::new());
         let mut cluster = Self {
             temp_dirs,
             peers,
@@ -158,7 +159,7 @@ impl Cluster {
             level_max,
             tuning,
             allow_join: false,
-            restore_options,
+            forms_by_itself: true,
             configure: Box::new(|_| {}),
             observer: Arc::default(),
             clock_skews_s,
@@ -249,12 +250,10 @@ impl Cluster {
             peer_address: self.peers[&id].clone(),
             client_address: String::new(),
             peers: self.peers.clone(),
-            bootstrap: true,
+            bootstrap: self.forms_by_itself,
             join: self.allow_join,
-            restore: self.restore_options.get(&id).cloned(),
             level_max: self.level_max.get(&id).copied().unwrap_or(LEVEL_MAX),
-            bootstrap_from: None,
-            is_rehearsal: false,
+            rehearse_from: None,
             bootstrap_requires_tokens: false,
             cluster_size_file: None,
             leader_priority: 0,
@@ -306,6 +305,43 @@ impl Cluster {
 
     pub(crate) async fn restart(&mut self, id: u64) {
         self.try_restart(id).await.unwrap();
+    }
+
+    /// Starts the stopped nodes without `bootstrap`.
+    pub(crate) async fn start_all_for_init(&mut self) {
+        self.forms_by_itself = false;
+        let stopped: Vec<u64> = self.peers.keys().copied().filter(|id| !self.nodes.contains_key(id)).collect();
+        for id in stopped {
+            self.restart(id).await;
+        }
+    }
+
+    pub(crate) async fn try_init(&self, via: u64, restore: Option<RestoreOptions>) -> Result<InitOutcome, InitError> {
+        self.nodes[&via].init(restore, deadline_after(TIMEOUT)).await
+    }
+
+    /// Retries while a node is unreachable, as `leasehold cluster init` does.
+    pub(crate) async fn init(&self, via: u64, restore: Option<RestoreOptions>) -> Result<InitOutcome, InitError> {
+        let deadline = deadline_after(TIMEOUT);
+        loop {
+            match self.try_init(via, restore.clone()).await {
+                Err(InitError::Unavailable(_)) if deadline_after(Duration::ZERO) < deadline => {
+                    tokio::time::sleep(Duration::from_millis(20)).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    /// Starts the stopped nodes, which must be empty, and restores a cluster through node 1.
+    pub(crate) async fn restore(&mut self, restore: RestoreOptions) {
+        self.start_all_for_init().await;
+        assert!(self.init(1, Some(restore)).await.unwrap().is_changed);
+    }
+
+    pub(crate) async fn assert_rejected(&self, via: u64, restore: RestoreOptions, expected: &str) {
+        let result = self.init(via, Some(restore)).await;
+        assert!(matches!(&result, Err(InitError::Rejected(why)) if why.contains(expected)), "{result:?}");
     }
 
     pub(crate) async fn stop(&mut self, id: u64) {

@@ -9,6 +9,7 @@ mod expiry;
 mod foreign_nodes;
 mod identity;
 mod idle;
+mod init;
 mod leadership_transfer;
 mod levels;
 mod membership;

@@ -3,20 +3,16 @@
 use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
-use leasehold_consensus::{Backup, StopReason, Tuning};
+use leasehold_consensus::{RestoreOptions, Tuning};
 use leasehold_state_machine::Outcome;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
-use crate::restore::take_backup;
+use crate::restore::{restore_options, take_backup};
 
 async fn start_all(cluster: &mut Cluster, ids: impl IntoIterator<Item = u64>) {
     for id in ids {
         cluster.restart(id).await;
     }
-}
-
-fn set_backup(cluster: &mut Cluster, backup: Result<Backup, String>) {
-    cluster.configure = Box::new(move |options| options.bootstrap_from = Some(backup.clone()));
 }
 
 async fn end_grace_period(cluster: &Cluster) {
@@ -40,47 +36,6 @@ async fn lose_cluster_while_first_node_joins(cluster: &mut Cluster) {
 }
 
 #[tokio::test]
-async fn backup_on_all_nodes_restores_one_cluster_once_all_peers_are_new() {
-    let mut cluster = Cluster::start(3, Tuning::default()).await;
-    let before = cluster.acquire(1, "a").await;
-    let backup = take_backup(&cluster, 1).await;
-    cluster.wipe(1..=3).await;
-    set_backup(&mut cluster, Ok(backup.clone()));
-    start_all(&mut cluster, [1, 2]).await;
-    cluster.wait_for_problem(1, "are new; unreachable: node 3").await;
-    cluster.restart(3).await;
-    end_grace_period(&cluster).await;
-    assert_eq!(cluster.nodes[&2].state().replaced_clusters(), backup.clusters_to_replace());
-    let token = cluster.acquire(2, "a").await;
-    assert!(token > before);
-
-    // The setting stays, and the node that would restore loses its data.
-    for backup in [Ok(backup.clone()), Err("the file is gone".to_owned())] {
-        set_backup(&mut cluster, backup);
-        cluster.wipe([1]).await;
-        cluster.restart(1).await;
-        cluster.wait_until_ready(1).await;
-        cluster.wait_for_catch_up().await;
-        assert!(is_held_with_token(&cluster.nodes[&1], "a", token));
-    }
-
-    // A later restore has the full grace period again.
-    cluster.wipe(1..=3).await;
-    set_backup(&mut cluster, Ok(backup));
-    start_all(&mut cluster, 1..=3).await;
-    end_grace_period(&cluster).await;
-}
-
-#[tokio::test]
-async fn unusable_backup_stops_the_node_instead_of_forming_an_empty_cluster() {
-    let mut cluster = Cluster::new_stopped(3).await;
-    set_backup(&mut cluster, Err("the file is gone".to_owned()));
-    start_all(&mut cluster, 1..=3).await;
-    assert_eq!(cluster.wait_for_stop(1).await, StopReason::Fatal("bootstrap-from: the file is gone".to_owned()));
-    assert_eq!(cluster.nodes[&2].state().cluster(), None);
-}
-
-#[tokio::test]
 async fn node_that_was_about_to_join_a_lost_cluster_forms_the_next() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     lose_cluster_while_first_node_joins(&mut cluster).await;
@@ -99,9 +54,9 @@ async fn node_that_was_about_to_join_a_lost_cluster_forms_the_next() {
 async fn node_that_was_about_to_join_a_lost_cluster_restores_it() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let backup = take_backup(&cluster, 1).await;
-    set_backup(&mut cluster, Ok(backup));
+    cluster.forms_by_itself = false;
     lose_cluster_while_first_node_joins(&mut cluster).await;
-    start_all(&mut cluster, [2, 3]).await;
+    cluster.restore(restore_options(&backup, None)).await;
     end_grace_period(&cluster).await;
     cluster.acquire(1, "a").await;
 }
@@ -117,15 +72,13 @@ async fn tokens_are_required_from_the_first_entry_of_a_new_cluster_only() {
     start_all(&mut cluster, 1..=3).await;
     cluster.acquire(1, "a").await;
 
-    for backup in [None, Some(Ok(backup))] {
+    let without_backup = RestoreOptions { backup: None, grace_period: None };
+    for (restore, is_required) in
+        [(None, true), (Some(without_backup), true), (Some(restore_options(&backup, None)), false)]
+    {
         cluster.wipe(1..=3).await;
-        cluster.configure = Box::new(move |options| {
-            (options.bootstrap_requires_tokens, options.bootstrap_from) = (true, backup.clone());
-        });
-        start_all(&mut cluster, 1..=3).await;
-        let node = &cluster.nodes[&1];
-        let mut applied = node.watch_applied();
-        tokio::time::timeout(TIMEOUT, applied.wait_for(|_| node.state().cluster().is_some())).await.unwrap().unwrap();
-        assert!(node.state().is_token_required());
+        cluster.start_all_for_init().await;
+        cluster.init(1, restore).await.unwrap();
+        assert_eq!(cluster.nodes[&1].state().is_token_required(), is_required);
     }
 }

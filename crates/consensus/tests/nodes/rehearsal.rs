@@ -3,16 +3,15 @@
 use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
-use leasehold_consensus::{Backup, RestoreOptions, StopReason, Tuning};
+use leasehold_consensus::{Backup, InitError, StopReason, Tuning};
 use leasehold_state_machine::FencingToken;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
-use crate::restore::take_backup;
+use crate::restore::{restore_options, take_backup};
 
 /// Several rounds of a restore, of the notices to a replaced cluster, and of the scan for other clusters. It passes on
 /// virtual time.
 const SEVERAL_ROUNDS: Duration = Duration::from_secs(6);
-const SEEN_SERVING: &str = "was seen serving at";
 
 struct Production {
     cluster: Cluster,
@@ -49,12 +48,9 @@ async fn stop_all(cluster: &mut Cluster) {
     }
 }
 
-fn set_backup(cluster: &mut Cluster, backup: &Backup, is_rehearsal: bool) {
-    let backup = backup.clone();
-    cluster.configure = Box::new(move |options| {
-        options.bootstrap_from = Some(Ok(backup.clone()));
-        options.is_rehearsal = is_rehearsal;
-    });
+fn set_rehearse_from(cluster: &mut Cluster, backup: Option<&Backup>) {
+    let backup = backup.cloned();
+    cluster.configure = Box::new(move |options| options.rehearse_from = backup.clone().map(Ok));
 }
 
 async fn end_grace_period(cluster: &Cluster) {
@@ -77,34 +73,26 @@ async fn is_called_rehearsal(cluster: &Cluster, id: u64) -> bool {
 }
 
 #[tokio::test]
-async fn restore_that_has_seen_its_cluster_serving_elsewhere_forms_nothing_until_the_record_is_deleted() {
-    for uses_restore_flag in [false, true] {
-        let mut production = Production::start().await;
-        let mut second = Cluster::new_stopped(3).await;
-        if uses_restore_flag {
-            let backup = Some(production.backup.clone());
-            second.restore_options.insert(1, RestoreOptions { backup, grace_period: None });
-        } else {
-            set_backup(&mut second, &production.backup, false);
-        }
-        // The sighting does not wait for the peers.
-        second.restart(1).await;
-        second.wait_for_problem(1, SEEN_SERVING).await;
-
-        stop_all(&mut production.cluster).await;
-        second.stop(1).await;
-        start_all(&mut second).await;
-        assert_stays_without_cluster(&second, 1, SEEN_SERVING).await;
-        start_all(&mut production.cluster).await;
+async fn rehearsal_without_bootstrap_starts_with_init() {
+    let production = Production::start().await;
+    for restore in [None, Some(restore_options(&production.backup, None))] {
+        let mut rehearsal = Cluster::new_stopped(2).await;
+        set_rehearse_from(&mut rehearsal, Some(&production.backup));
+        rehearsal.start_all_for_init().await;
+        assert_stays_without_cluster(&rehearsal, 1, "leasehold cluster init").await;
+        assert!(rehearsal.init(2, restore).await.unwrap().cluster.is_rehearsal());
+        end_grace_period(&rehearsal).await;
         production.assert_unharmed().await;
-
-        stop_all(&mut production.cluster).await;
-        std::fs::remove_file(second.data_dir(1).join("seen-serving")).unwrap();
-        end_grace_period(&second).await;
-        assert!(!is_called_rehearsal(&second, 1).await);
-        production.cluster.restart(1).await;
-        assert!(matches!(production.cluster.wait_for_stop(1).await, StopReason::Identity(_)));
     }
+}
+
+#[tokio::test]
+async fn unusable_backup_stops_the_node_instead_of_forming_an_empty_cluster() {
+    let mut cluster = Cluster::new_stopped(3).await;
+    cluster.configure = Box::new(|options| options.rehearse_from = Some(Err("the file is gone".to_owned())));
+    start_all(&mut cluster).await;
+    assert_eq!(cluster.wait_for_stop(1).await, StopReason::Fatal("rehearse-from: the file is gone".to_owned()));
+    assert_eq!(cluster.nodes[&2].state().cluster(), None);
 }
 
 #[tokio::test]
@@ -112,11 +100,11 @@ async fn rehearsal_never_stops_the_original_and_stays_a_rehearsal() {
     let production = Production::start().await;
     let mut rehearsal = Cluster::new_stopped(3).await;
     // The operator first makes the mistake, and then follows the advice.
-    set_backup(&mut rehearsal, &production.backup, false);
-    rehearsal.restart(1).await;
-    rehearsal.wait_for_problem(1, "set rehearse-from").await;
-    rehearsal.stop(1).await;
-    set_backup(&mut rehearsal, &production.backup, true);
+    rehearsal.start_all_for_init().await;
+    rehearsal.assert_rejected(3, restore_options(&production.backup, None), "use rehearse-from").await;
+    stop_all(&mut rehearsal).await;
+    rehearsal.forms_by_itself = true;
+    set_rehearse_from(&mut rehearsal, Some(&production.backup));
     start_all(&mut rehearsal).await;
     rehearsal.wait_for_problem(2, "starts granting locks").await;
     assert!(is_called_rehearsal(&rehearsal, 2).await, "during the grace period");
@@ -125,7 +113,7 @@ async fn rehearsal_never_stops_the_original_and_stays_a_rehearsal() {
     production.assert_unharmed().await;
 
     stop_all(&mut rehearsal).await;
-    set_backup(&mut rehearsal, &production.backup, false);
+    set_rehearse_from(&mut rehearsal, None);
     start_all(&mut rehearsal).await;
     rehearsal.wait_until_ready(1).await;
     assert!(is_called_rehearsal(&rehearsal, 1).await && !is_called_rehearsal(&production.cluster, 1).await);
@@ -137,7 +125,7 @@ async fn rehearsal_never_stops_the_original_and_stays_a_rehearsal() {
 async fn rehearsal_with_the_peers_of_the_original_does_not_join_it() {
     let mut production = Production::start().await;
     production.cluster.wipe([3]).await;
-    set_backup(&mut production.cluster, &production.backup, true);
+    set_rehearse_from(&mut production.cluster, Some(&production.backup));
     production.cluster.restart(3).await;
     assert_stays_without_cluster(&production.cluster, 3, "does not belong to this rehearsal").await;
 
@@ -153,24 +141,15 @@ async fn rehearsal_with_the_peers_of_the_original_does_not_join_it() {
 async fn real_restore_does_not_start_with_a_peer_that_is_set_to_rehearse() {
     let Production { mut cluster, backup, .. } = Production::start().await;
     cluster.wipe(1..=3).await;
+    cluster.forms_by_itself = false;
     for id in 1..=3 {
-        set_backup(&mut cluster, &backup, id == 3);
+        set_rehearse_from(&mut cluster, Some(&backup).filter(|_| id == 3));
         cluster.restart(id).await;
     }
-    assert_stays_without_cluster(&cluster, 1, "that node belongs to a rehearsal").await;
-}
-
-#[tokio::test]
-async fn no_empty_cluster_forms_while_a_peer_has_a_backup() {
-    let Production { mut cluster, backup, token } = Production::start().await;
-    cluster.wipe(1..=3).await;
-    cluster.restart(1).await;
-    cluster.restart(2).await;
-    set_backup(&mut cluster, &backup, false);
-    cluster.restart(3).await;
-    cluster.wait_for_problem(1, "node 3 has a backup to restore").await;
-    cluster.stop(1).await;
-    cluster.restart(1).await;
-    end_grace_period(&cluster).await;
-    assert!(cluster.acquire(2, "a").await > token);
+    cluster.wait_for_problem(1, "that node belongs to a rehearsal").await;
+    let result = cluster.try_init(1, Some(restore_options(&backup, None))).await;
+    assert!(
+        matches!(&result, Err(InitError::Unavailable(why)) if why.contains("belongs to a rehearsal")),
+        "{result:?}"
+    );
 }

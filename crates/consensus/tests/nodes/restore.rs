@@ -9,11 +9,11 @@ use leasehold_state_machine::{
     ChangeLimits, ChangeSetting, LEVEL_MAX, Limit, LimitChange, Operation, Outcome, Rejection, Setting,
 };
 
-use crate::cluster::{Cluster, SKEW_S, TIMEOUT, open_session};
+use crate::cluster::{Cluster, SKEW_S, TIMEOUT, is_held_with_token, open_session};
 
 const GRACE_PERIOD: Duration = Duration::from_millis(300);
 
-fn restore_options(backup: &Backup, grace_period: Option<Duration>) -> RestoreOptions {
+pub(crate) fn restore_options(backup: &Backup, grace_period: Option<Duration>) -> RestoreOptions {
     RestoreOptions { backup: Some(backup.clone()), grace_period }
 }
 
@@ -33,8 +33,6 @@ pub(crate) async fn take_backup(cluster: &Cluster, via: u64) -> Backup {
     saved
 }
 
-/// The joining nodes include node 1, which would bootstrap the cluster if all nodes were new, and a node that is given
-/// the same backup.
 #[tokio::test]
 async fn one_node_restores_and_others_join() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
@@ -46,17 +44,9 @@ async fn one_node_restores_and_others_join() {
     cluster.submit(2, Operation::ChangeSetting(ChangeSetting::Set(setting))).await.unwrap();
     let backup = take_backup(&cluster, 3).await;
     assert_eq!((backup.members.clone(), backup.next_number), (cluster.peers.clone(), before.0 + 1));
-    for id in 1..=3 {
-        cluster.stop(id).await;
-        cluster.replace_data_dir(id);
-    }
-    for id in [2, 3] {
-        cluster.restore_options.insert(id, restore_options(&backup, Some(GRACE_PERIOD)));
-    }
-    cluster.restart(1).await;
-    cluster.restart(2).await;
-    cluster.wait_for_unready_reason(2, "once these nodes in --peers have joined").await;
-    cluster.restart(3).await;
+    cluster.wipe(1..=3).await;
+    cluster.start_all_for_init().await;
+    assert!(cluster.init(2, Some(restore_options(&backup, Some(GRACE_PERIOD)))).await.unwrap().is_changed);
     for id in 1..=3 {
         cluster.wait_until_ready(id).await;
         let state = cluster.nodes[&id].state();
@@ -68,19 +58,20 @@ async fn one_node_restores_and_others_join() {
         assert_eq!(state.redis_namespace(1), Some("billing"));
         assert!(state.now().0 > 300, "the grace period elapsed");
     }
-    assert!(cluster.acquire(1, "a").await > before);
-    // A service manager restarts the node with the same command line.
-    cluster.stop(2).await;
-    cluster.restart(2).await;
-    cluster.wait_until_ready(2).await;
+    let token = cluster.acquire(1, "a").await;
+    assert!(token > before);
+    // The node that restored the cluster loses its data, and joins like any other.
+    cluster.wipe([1]).await;
+    cluster.restart(1).await;
+    cluster.wait_until_ready(1).await;
     cluster.wait_for_catch_up().await;
+    assert!(is_held_with_token(&cluster.nodes[&1], "a", token));
 }
 
 #[tokio::test]
 async fn grants_are_rejected_during_grace_period() {
     let mut cluster = Cluster::new_stopped(1).await;
-    cluster.restore_options.insert(1, RestoreOptions { backup: None, grace_period: None });
-    cluster.restart(1).await;
+    cluster.restore(RestoreOptions { backup: None, grace_period: None }).await;
     cluster.wait_for_unready_reason(1, "starts granting locks in 25 h").await;
     let problem = cluster.nodes[&1].status().await.problem.unwrap_or_default();
     assert!(problem.contains("starts granting locks in 25 h"), "{problem}");
@@ -94,24 +85,17 @@ async fn grants_are_rejected_during_grace_period() {
     }
 }
 
-/// The operator forgot `--grace-period`, or has stopped all lock holders since the restore.
+/// The operator has stopped all lock holders since the restore.
 #[tokio::test]
-async fn restart_with_shorter_grace_period_resumes_grants() {
+async fn shortened_grace_period_resumes_grants() {
     let mut cluster = Cluster::start(3, Tuning::default()).await;
     let backup = take_backup(&cluster, 1).await;
-    for id in 1..=3 {
-        cluster.stop(id).await;
-        cluster.replace_data_dir(id);
-    }
-    cluster.restore_options.insert(1, restore_options(&backup, None));
-    for id in 1..=3 {
-        cluster.restart(id).await;
-    }
+    cluster.wipe(1..=3).await;
+    cluster.restore(restore_options(&backup, None)).await;
     cluster.wait_for_unready_reason(1, "shorten-grace-period 0s").await;
     cluster.wait_for_unready_reason(2, "starts granting locks in 25 h").await;
-    cluster.stop(2).await;
-    cluster.restore_options.insert(2, RestoreOptions { backup: None, grace_period: Some(Duration::ZERO) });
-    cluster.restart(2).await;
+    let shortened = cluster.nodes[&2].shorten_grace_period(None, Duration::ZERO, deadline_after(TIMEOUT)).await;
+    assert_eq!(shortened.unwrap(), Outcome::Done);
     for id in 1..=3 {
         cluster.wait_until_ready(id).await;
     }
@@ -119,18 +103,20 @@ async fn restart_with_shorter_grace_period_resumes_grants() {
 }
 
 #[tokio::test]
-async fn restore_waits_for_old_cluster_to_stop_and_then_fences_it() {
+async fn restore_is_rejected_until_old_cluster_stops_and_then_fences_it() {
     let mut old = Cluster::start(3, Tuning::default()).await;
     old.acquire(1, "a").await;
     let backup = take_backup(&old, 1).await;
     let mut new = Cluster::new_stopped(1).await;
-    new.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
+    let restore = restore_options(&backup, Some(Duration::ZERO));
+    new.start_all_for_init().await;
+    new.assert_rejected(1, restore.clone(), "is still running").await;
     old.stop(3).await;
     old.stop(2).await;
     old.nodes[&1].watch_leader().wait_for(Option::is_none).await.unwrap();
-    new.restart(1).await;
-    new.wait_for_problem(1, "nothing to restore").await;
+    new.assert_rejected(1, restore.clone(), "is still running").await;
     old.stop(1).await;
+    new.restore(restore).await;
     new.wait_until_ready(1).await;
     for id in [1, 2] {
         old.restart(id).await;
@@ -174,8 +160,7 @@ async fn replaced_cluster_is_fenced_at_its_latest_addresses() {
     let backup = backup_from_data_dir(&dir).unwrap();
     assert!(backup.members[&3] != moved && backup.clusters_to_replace()[0].addresses.contains(&moved), "{backup:?}");
     let mut new = Cluster::new_stopped(1).await;
-    new.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
-    new.restart(1).await;
+    new.restore(restore_options(&backup, Some(Duration::ZERO))).await;
     new.wait_until_ready(1).await;
     for id in [2, 3] {
         old.restart(id).await;
@@ -203,8 +188,7 @@ async fn replaced_cluster_stops_on_contact_with_successor() {
         old.stop(id).await;
     }
     let mut new = Cluster::new_stopped(1).await;
-    new.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
-    new.restart(1).await;
+    new.restore(restore_options(&backup, Some(Duration::ZERO))).await;
     new.wait_until_ready(1).await;
     old.peers.insert(1, new.peers[&1].clone());
     let mut listeners = Vec::new();
@@ -227,34 +211,23 @@ async fn restore_into_used_data_dir_is_rejected() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     cluster.acquire(1, "a").await;
     let own = take_backup(&cluster, 1).await;
-    cluster.stop(1).await;
     let foreign = Backup { cluster: leasehold_state_machine::ClusterId(9), ..own.clone() };
-    for backup in [own, foreign] {
-        cluster.restore_options.insert(1, restore_options(&backup, None));
-        match cluster.try_restart(1).await {
-            Err(StartError::Identity(reason)) => assert!(reason.contains("Restore into a new directory"), "{reason}"),
-            other => panic!("{other:?}"),
-        }
-    }
-    cluster.restore_options.clear();
-    cluster.restart(1).await;
-    cluster.wait_until_ready(1).await;
+    cluster.assert_rejected(1, restore_options(&own, None), "nothing to restore").await;
+    cluster.assert_rejected(1, restore_options(&foreign, None), "already belongs to cluster").await;
+    cluster.acquire(1, "b").await;
 }
 
 #[tokio::test]
-async fn restore_waits_while_clock_is_before_backup_time() {
+async fn restore_is_rejected_while_clock_is_before_backup_time() {
     let mut cluster = Cluster::start(1, Tuning::default()).await;
     let before = cluster.acquire(1, "a").await;
-    let backup = take_backup(&cluster, 1).await;
-    cluster.stop(1).await;
-    cluster.replace_data_dir(1);
-    cluster.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
+    let restore = restore_options(&take_backup(&cluster, 1).await, Some(Duration::ZERO));
+    cluster.wipe([1]).await;
     cluster.skew_clock(1, -3_600);
-    cluster.restart(1).await;
-    cluster.wait_for_unready_reason(1, "behind the backup's timestamp").await;
-    cluster.stop(1).await;
+    cluster.start_all_for_init().await;
+    cluster.assert_rejected(1, restore.clone(), "behind the backup's timestamp").await;
     cluster.skew_clock(1, 0);
-    cluster.restart(1).await;
+    cluster.restore(restore).await;
     cluster.wait_until_ready(1).await;
     assert!(cluster.acquire(1, "a").await > before);
 }
@@ -270,8 +243,7 @@ async fn offline_backup_matches_online_backup_at_every_level() {
         assert_eq!((stopped.level, Backup { created_at_s: live.created_at_s, ..stopped }), (level, live.clone()));
         cluster.level_max.clear();
         cluster.replace_data_dir(1);
-        cluster.restore_options.insert(1, restore_options(&live, Some(Duration::ZERO)));
-        cluster.restart(1).await;
+        cluster.restore(restore_options(&live, Some(Duration::ZERO))).await;
         cluster.wait_until_ready(1).await;
     }
     let empty_dir = tempfile::tempdir().unwrap();
@@ -281,10 +253,10 @@ async fn offline_backup_matches_online_backup_at_every_level() {
     assert_eq!(std::fs::read_dir(empty_dir.path()).unwrap().count(), 0, "no files were created");
 }
 
-/// Node 1 takes the backup and restores it. As in the runbook, it starts before the others.
+/// Node 1 takes the backup and restores it.
 #[tokio::test]
 async fn backup_and_restore_ignore_one_wrong_clock_of_three() {
-    for (skew_s, waits_for) in [(SKEW_S, "have joined"), (-SKEW_S, "behind the backup's timestamp")] {
+    for skew_s in [SKEW_S, -SKEW_S] {
         let mut cluster = Cluster::start(3, Tuning::default()).await;
         cluster.acquire(1, "a").await;
         cluster.skew_clock(1, skew_s);
@@ -298,12 +270,7 @@ async fn backup_and_restore_ignore_one_wrong_clock_of_three() {
             cluster.replace_data_dir(id);
         }
         cluster.skew_clock(1, skew_s);
-        cluster.restore_options.insert(1, restore_options(&backup, Some(Duration::ZERO)));
-        cluster.restart(1).await;
-        cluster.wait_for_unready_reason(1, waits_for).await;
-        for id in [2, 3] {
-            cluster.restart(id).await;
-        }
+        cluster.restore(restore_options(&backup, Some(Duration::ZERO))).await;
         cluster.wait_until_ready(1).await;
         assert!(cluster.acquire_and_check_clock(1, "a").await > after_backup);
     }

@@ -152,8 +152,7 @@ async fn tokens_ignore_a_follower_whose_clock_steps_while_a_node_is_down() {
 #[tokio::test]
 async fn tokens_are_not_raised_during_a_grace_period() {
     let mut cluster = Cluster::new_stopped(1).await;
-    cluster.restore_options.insert(1, RestoreOptions { backup: None, grace_period: None });
-    cluster.restart(1).await;
+    cluster.restore(RestoreOptions { backup: None, grace_period: None }).await;
     cluster.wait_for_unready_reason(1, "starts granting locks").await;
     let provisional = cluster.nodes[&1].state().next_token();
     assert!(provisional.0 + time_to_counter(SECOND) < token_of_now().await);

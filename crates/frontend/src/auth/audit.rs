@@ -30,6 +30,7 @@ pub(crate) enum AuditAction {
         call: &'static str,
         grant: ForeignGrant,
     },
+    Init,
     ShortenGracePeriod {
         length_ms: u64,
     },
@@ -115,6 +116,9 @@ impl AuditGuard {
             AuditAction::OverrideOwner { call, grant: ForeignGrant { owner, namespace, lock, token } } => {
                 let (act, token) = ("override_owner", token.0);
                 info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, call, owner, namespace, lock, token, result, why, left_out);
+            }
+            AuditAction::Init => {
+                info!(target: AUDIT_TARGET, act = "init_cluster", api, door = api, peer, caller, result, why, left_out);
             }
             AuditAction::ShortenGracePeriod { length_ms } => {
                 info!(target: AUDIT_TARGET, act = "shorten_grace_period", api, door = api, peer, caller, length_ms, result, why, left_out);

@@ -30,6 +30,7 @@ mod generated_ids;
 mod history;
 mod hold;
 mod hold_subscribers;
+mod init;
 mod latency;
 mod lease;
 mod limits;

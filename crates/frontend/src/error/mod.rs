@@ -5,7 +5,7 @@ pub(crate) mod status;
 
 use std::time::Duration;
 
-use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
+use leasehold_consensus::{InitError, RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
 use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Outcome, Rejection, Revision};
 
 pub(crate) type CallResult<T> = Result<T, CallError>;
@@ -127,6 +127,9 @@ pub enum CallError {
     /// The client stopped the watch.
     #[error("the watch was stopped by its client")]
     WatchStopped,
+    /// Forming or restoring the cluster failed.
+    #[error(transparent)]
+    Init(#[from] InitError),
     /// Raising the format level failed.
     #[error(transparent)]
     RaiseLevel(#[from] RaiseLevelError),
@@ -315,6 +318,7 @@ impl CallError {
             | Self::WatchLeaderLost
             | Self::WaitTooLong
             | Self::TooManyConflicts { .. }
+            | Self::Init(InitError::Unavailable(_))
             | Self::Stopping => Some(DEFAULT_RETRY_DELAY),
             Self::RateLimited { retry_after, .. } => Some(DEFAULT_RETRY_DELAY.max(*retry_after)),
             Self::Denied(_)
@@ -340,6 +344,7 @@ impl CallError {
                 | RaiseLevelError::Rejected(_),
             )
             | Self::TransferLeader(_)
+            | Self::Init(InitError::Rejected(_))
             | Self::RemoveNode(_)
             | Self::PlaintextPeers { .. }
             | Self::UnknownPrincipal(_)

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use axum::http::header::{HeaderName, HeaderValue, RETRY_AFTER};
-use leasehold_consensus::{RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
+use leasehold_consensus::{InitError, RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
 use leasehold_proto::v1;
 use leasehold_state_machine::{DenialReason, Rejection, Revision};
 use tonic::{Code, Status};
@@ -36,6 +36,8 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
             RaiseLevelError::Downgrade { .. } => (Code::FailedPrecondition, "LEVEL_LOWER", "level".into()),
         },
         CallError::TransferLeader(error) => transfer_error_parts(error),
+        CallError::Init(InitError::Rejected(_)) => (Code::FailedPrecondition, "INIT_REJECTED", no_field()),
+        CallError::Init(InitError::Unavailable(_)) => (Code::Unavailable, "INIT_INCOMPLETE", no_field()),
         CallError::RemoveNode(_) => (Code::FailedPrecondition, "NOT_REMOVED", no_field()),
         CallError::UnknownPrincipal(_) => (Code::NotFound, "NO_CALLER", "name".into()),
         CallError::PrincipalConflict(_) => (Code::FailedPrecondition, "CALLER_CONFLICT", no_field()),

@@ -2,7 +2,7 @@
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::cluster_service_server::ClusterService;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response, Status, Streaming};
 
 use super::GrpcHandler;
 use super::unary::{admin_handlers, authenticate};
@@ -29,6 +29,13 @@ impl ClusterService for GrpcHandler {
             self.calls.cluster_status().await
         };
         Ok(Response::new(v1::StatusResponse { waits: permit.is_some(), ..status }))
+    }
+
+    async fn init(&self, request: Request<Streaming<v1::InitRequest>>) -> Result<Response<v1::InitResponse>, Status> {
+        let time = CallTiming::from_metadata(request.metadata(), self.calls.options());
+        let client = authenticate(Api::Grpc, &request, &self.calls);
+        let result = self.calls.init(request.into_inner(), time, client).await;
+        result.map(Response::new).map_err(|error| status::to_status(&error))
     }
 
     admin_handlers! {

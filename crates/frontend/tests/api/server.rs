@@ -112,14 +112,12 @@ impl ServerConfig {
             peer_address: peers[&node_id].clone(),
             client_address: grpc_addr.to_string(),
             peers,
-            bootstrap: true,
-            bootstrap_from: None,
-            is_rehearsal: false,
+            bootstrap: self.restore.is_none(),
+            rehearse_from: None,
             bootstrap_requires_tokens: false,
             cluster_size_file: None,
             leader_priority: 0,
             join: false,
-            restore: self.restore,
             level_max: self.level_max,
             tuning: self.tuning,
             clock: virtual_time::clock().await,
@@ -131,6 +129,9 @@ impl ServerConfig {
         let dapr_addresses = dapr.addresses().unwrap();
         let frontend_task = Frontend::with_clock(self.options, node_options.clock.clone()).unwrap();
         let node = Node::start(node_options, peer_listener, frontend_task.observer()).await.unwrap();
+        if self.restore.is_some() {
+            node.init(self.restore, deadline_after(TIMEOUT)).await.unwrap();
+        }
         let stop = CancellationToken::new();
         let listeners = Listeners { grpc: listener.into(), http: http_listener.into(), dapr, redis };
         let frontend_task = tokio::spawn(frontend_task.run(listeners, node.clone(), stop.clone()));

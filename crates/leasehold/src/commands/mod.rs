@@ -2,12 +2,13 @@
 
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::{connectivity, signals};
-use leasehold_commands::{bundle, demo};
+use leasehold_commands::{BackupReader, bundle, demo};
 
 use crate::cli::{CliCommand, DebugCommand};
 
 pub(crate) mod data_dir;
 pub(crate) mod manual;
+mod restore_summary;
 
 pub(crate) async fn run(subcommand: CliCommand) -> Result<Exit, Failure> {
     let result = tokio::select! {
@@ -25,7 +26,11 @@ async fn run_with_signal_handling(subcommand: CliCommand) -> Result<Exit, Failur
     match subcommand {
         // These handle signals themselves.
         CliCommand::Client(subcommand) => {
-            leasehold_commands::run(subcommand, data_dir::backup_text_from_data_dir).await
+            let backups = BackupReader {
+                from_data_dir: data_dir::backup_text_from_data_dir,
+                describe_restore: restore_summary::describe_restore,
+            };
+            leasehold_commands::run(subcommand, backups).await
         }
         CliCommand::Demo(args) => demo::run(args).await,
         CliCommand::Bench(subcommand) => leasehold_bench::run(subcommand).await,

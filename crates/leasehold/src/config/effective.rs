@@ -27,7 +27,7 @@ impl Settings {
         listing.add_all("http-origins", &frontend.http_origins);
         listing.add_all("peers", node.peers.iter().map(|(id, address)| format!("{id}={address}")));
         listing.add("bootstrap", node.bootstrap);
-        listing.add_all(node.backup_setting(), self.backup_path.as_deref().map(display_path));
+        listing.add_all("rehearse-from", self.rehearse_from.as_deref().map(display_path));
         listing.add("bootstrap-require-tokens", node.bootstrap_requires_tokens);
         listing.add_all("cluster-size-file", node.cluster_size_file.as_deref().map(display_path));
         listing.add("join", node.join);

@@ -1,13 +1,13 @@
 //! The flags of `serve` and their environment variables.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
 use clap::builder::BoolishValueParser;
 use leasehold_platform::settings::Secret;
 
 use super::encryption::EncryptionArgs;
 use super::node_id::NodeIdSetting;
+use super::removed::RemovedRestoreArgs;
 use crate::command_line::SettingSources;
 use crate::logging::LogFormat;
 
@@ -67,8 +67,8 @@ pub(crate) struct ServeArgs {
     /// replaced by the host from `peers`)
     #[arg(long, env = "LEASEHOLD_ADVERTISE", value_name = "HOST:PORT")]
     pub(super) advertise: Option<String>,
-    /// Form a new cluster once all peers report that they are new; no effect on an existing cluster. The system clock
-    /// must be correct during bootstrap, because it seeds the fencing tokens
+    /// Form a new cluster without `cluster init`, once all peers report that they are new. Only a node that listens on
+    /// loopback alone does so (default: true without `peers`)
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP", num_args = 0..=1, require_equals = true, default_missing_value = "true",
           value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap: Option<bool>,
@@ -77,12 +77,8 @@ pub(crate) struct ServeArgs {
     #[arg(long, env = "LEASEHOLD_BOOTSTRAP_REQUIRE_TOKENS", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap_require_tokens: Option<bool>,
-    /// Restore a new cluster from this `cluster backup` file, once all peers report that they are new; no effect on an
-    /// existing cluster. Set it on all nodes. The restored cluster shuts down the old one. Implies --bootstrap
-    #[arg(long, env = "LEASEHOLD_BOOTSTRAP_FROM", value_name = "FILE")]
-    pub(super) bootstrap_from: Option<PathBuf>,
-    /// Like --bootstrap-from, but rehearse the restore: the new cluster cannot affect the one that was backed up. Set it
-    /// on all nodes of the rehearsal
+    /// Rehearse a restore from this `cluster backup` file: the new cluster cannot affect the one that was backed up. Set
+    /// it on all nodes of the rehearsal. Implies --bootstrap
     #[arg(long, env = "LEASEHOLD_REHEARSE_FROM", value_name = "FILE")]
     pub(super) rehearse_from: Option<PathBuf>,
     /// File with the number of nodes, which may change at any time. A node with a higher id and this node's DNS domain
@@ -98,19 +94,8 @@ pub(crate) struct ServeArgs {
     /// (default: 0)
     #[arg(long, env = "LEASEHOLD_LEADER_PRIORITY", value_name = "NUMBER")]
     pub(super) leader_priority: Option<u32>,
-    /// Restore the cluster from this `cluster backup` file. Set it on one node only; the others start with empty data
-    /// directories and join. Requires --bootstrap; no effect once restored
-    #[arg(long, env = "LEASEHOLD_RESTORE", value_name = "FILE")]
-    pub(super) restore: Option<PathBuf>,
-    /// Restore the cluster and grant no locks for this long, because clients may still act on locks from the lost
-    /// cluster. Set it on one node only (default with --restore: the lost cluster's maximum TTL)
-    #[arg(long, alias = "quiet", env = "LEASEHOLD_GRACE_PERIOD", value_name = "DUR",
-          value_parser = leasehold_cli_support::args::parse_duration)]
-    pub(super) grace_period: Option<Duration>,
-    /// Confirm that all clients that held locks in the lost cluster are stopped; same as --grace-period 0s
-    #[arg(long, env = "LEASEHOLD_HOLDERS_STOPPED", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          value_name = "BOOL", value_parser = BoolishValueParser::new(), conflicts_with = "grace_period")]
-    pub(super) holders_stopped: Option<bool>,
+    #[command(flatten)]
+    pub(super) removed: RemovedRestoreArgs,
     /// Serve a Dapr lock store with this name to all apps, in the namespace "default"
     #[arg(long, env = "LEASEHOLD_DAPR_STORE", value_name = "NAME")]
     pub(super) dapr_store: Option<String>,

@@ -299,9 +299,9 @@ fn password_survives_restore_without_its_hash_in_backup_or_dump() {
     }
 
     let backup = temp_file_with(&backup);
-    let mut restored =
-        Cluster::start_subset(1, 1, &[&flags[..], &["--restore", path_of(&backup), "--quiet", "0s"]].concat());
+    let mut restored = Cluster::start_empty(1, &flags);
     restored.secret_file = Some(path_of(&secret_file).to_owned());
+    restored.run(["cluster", "init", "--from", path_of(&backup), "--grace-period", "0s"]).expect_success();
     eventually("one password is registered again, and the other stays revoked", || tokens(&restored) == [1, 0]);
 }
 

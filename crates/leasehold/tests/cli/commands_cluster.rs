@@ -128,7 +128,7 @@ fn cluster_info_metric_distinguishes_an_empty_cluster_from_a_restored_one() {
     let backup = original.dir.path().join("backup").to_str().unwrap().to_owned();
     original.run(["cluster", "backup", "--file", &backup]).expect_success();
     original.stop_first_node();
-    assert_info(&Cluster::start_with_flags(&["--restore", &backup, "--holders-stopped"]), true);
+    assert_info(&Cluster::restore(&backup, &[]), true);
 }
 
 #[test]

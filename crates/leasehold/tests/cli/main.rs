@@ -9,6 +9,7 @@ mod certificates;
 mod client_scenarios;
 mod closed_by_default;
 mod cluster_health;
+mod cluster_init;
 mod commands;
 mod commands_cluster;
 mod commands_input;

@@ -63,16 +63,16 @@ impl Move {
 
     /// Replaces the cluster with one from the last backup.
     fn restore(&mut self) {
-        self.restore_with(|flags| Cluster::start_with_flags(&[flags, &["--holders-stopped"]].concat()));
+        self.restore_with(Cluster::restore);
     }
 
-    fn restore_with(&mut self, start: impl FnOnce(&[&str]) -> Cluster) {
+    fn restore_with(&mut self, start: impl FnOnce(&str, &[&str]) -> Cluster) {
         let [backup, config] =
             ["backup", "node.toml"].map(|name| self.dir.path().join(name).to_str().unwrap().to_owned());
         self.pair.cluster.stop_first_node();
         let node_address = free_address();
-        let flags = ["--restore", &backup, "--config", &config, "--redis-listen", &node_address];
-        (self.pair.cluster, self.pair.node_address) = (start(&flags), node_address.clone());
+        let flags = ["--config", &config, "--redis-listen", &node_address];
+        (self.pair.cluster, self.pair.node_address) = (start(&backup, &flags), node_address.clone());
         self.pair.write_file("counters", "fence:a\n");
     }
 

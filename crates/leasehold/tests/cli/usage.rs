@@ -30,7 +30,7 @@ fn help_and_version_print_to_stdout() {
 fn misplaced_subcommand_gets_its_full_command() {
     for (line, tip) in [
         ("backup", "'leasehold cluster backup'"),
-        ("cluster restore", "'leasehold serve --restore'"),
+        ("cluster restore", "'leasehold cluster init --from'"),
         ("cluster top", "'leasehold top'"),
         ("access remove", "'revoke'"),
         ("aquire", "'acquire'"),

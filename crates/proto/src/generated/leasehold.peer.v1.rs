@@ -81,8 +81,6 @@ pub struct IdentifyResponse {
     pub voters: ::prost::alloc::vec::Vec<u64>,
     #[prost(uint64, repeated, tag = "13")]
     pub listed: ::prost::alloc::vec::Vec<u64>,
-    #[prost(bool, tag = "14")]
-    pub founds_anew: bool,
     #[prost(uint64, repeated, tag = "15")]
     pub awaited: ::prost::alloc::vec::Vec<u64>,
     #[prost(string, repeated, tag = "16")]
@@ -117,8 +115,6 @@ pub struct IdentifyResponse {
     pub is_sentinel_address_configured: bool,
     #[prost(message, optional, tag = "31")]
     pub progress: ::core::option::Option<Progress>,
-    #[prost(bool, tag = "32")]
-    pub has_backup: bool,
     #[prost(bool, tag = "33")]
     pub is_rehearsal: bool,
     #[prost(uint64, optional, tag = "34")]
@@ -127,6 +123,18 @@ pub struct IdentifyResponse {
     pub waiting: ::prost::alloc::vec::Vec<WaitingNode>,
     #[prost(uint64, optional, tag = "36")]
     pub certificate_expires_secs: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InitRequest {
+    #[prost(string, optional, tag = "1")]
+    pub restore: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct InitResponse {
+    #[prost(string, tag = "1")]
+    pub cluster_id: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub changed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
@@ -750,6 +758,27 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("leasehold.peer.v1.Peer", "Identify"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn init(
+            &mut self,
+            request: impl tonic::IntoRequest<super::InitRequest>,
+        ) -> std::result::Result<tonic::Response<super::InitResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.peer.v1.Peer/Init",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.peer.v1.Peer", "Init"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn append(
             &mut self,
             request: impl tonic::IntoStreamingRequest<Message = super::AppendRequest>,
@@ -1069,6 +1098,10 @@ pub mod peer_server {
             tonic::Response<super::IdentifyResponse>,
             tonic::Status,
         >;
+        async fn init(
+            &self,
+            request: tonic::Request<super::InitRequest>,
+        ) -> std::result::Result<tonic::Response<super::InitResponse>, tonic::Status>;
         /// Server streaming response type for the Append method.
         type AppendStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::AppendResponse, tonic::Status>,
@@ -1259,6 +1292,49 @@ pub mod peer_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = IdentifySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.peer.v1.Peer/Init" => {
+                    #[allow(non_camel_case_types)]
+                    struct InitSvc<T: Peer>(pub Arc<T>);
+                    impl<T: Peer> tonic::server::UnaryService<super::InitRequest>
+                    for InitSvc<T> {
+                        type Response = super::InitResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::InitRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Peer>::init(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = InitSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -14,6 +14,10 @@ impl ClusterService for FakeClusterService {
         Ok(Response::new(self.0.lock().unwrap().clone()))
     }
 
+    async fn init(&self, _: Request<tonic::Streaming<v1::InitRequest>>) -> Result<Response<v1::InitResponse>, Status> {
+        Err(Status::unimplemented("no test asks for it"))
+    }
+
     async fn raise_level(&self, _: Request<v1::RaiseLevelRequest>) -> Result<Response<v1::RaiseLevelResponse>, Status> {
         Err(Status::unimplemented("no test asks for it"))
     }

@@ -147,6 +147,7 @@ fn describe_call_error(error: &CallError) -> Option<(&'static str, String)> {
         | CallError::RevisionCompacted { .. }
         | CallError::FutureRevision { .. }
         | CallError::DuplicateOperation { .. }
+        | CallError::Init(_)
         | CallError::RaiseLevel(_)
         | CallError::TransferLeader(_)
         | CallError::RemoveNode(_)

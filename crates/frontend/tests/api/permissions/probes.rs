@@ -259,6 +259,10 @@ impl Probe<'_> {
             }
             "Top" => client.call_grpc::<_, ()>(&method, v1::TopRequest { namespace, limit: 1 }).await.is_some(),
             "Backup" | "RaiseLevel" | "Trends" | "Latency" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
+            "Init" => {
+                let request = v1::InitRequest { kind: v1::init_request::Kind::New.into(), ..Default::default() };
+                client.call_grpc::<_, ()>(&method, request).await.is_some()
+            }
             "ShortenGracePeriod" => {
                 client.call_grpc::<_, ()>(&method, v1::ShortenGracePeriodRequest { length_ms: Some(0) }).await.is_some()
             }

@@ -84,7 +84,11 @@ fn finished_move_stays_open_after_a_restore_and_can_be_reversed() {
         it.pair.run(arguments).expect_success();
     }
     it.back_up();
-    it.restore_with(|flags| Cluster::start_subset(1, 1, flags));
+    it.restore_with(|backup, flags| {
+        let cluster = Cluster::start_empty(1, flags);
+        cluster.run(["cluster", "init", "--from", backup]).expect_success();
+        cluster
+    });
     eventually("the record is restored", || it.node("INFO move").contains("owner:cluster"));
     assert!(it.node("INFO move").contains("serving:0"), "the grace period is in progress");
     it.restore();

@@ -26,7 +26,6 @@ fn bootstrap_settings_that_cannot_work_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
     for (flags, expected) in [
         (&["--bootstrap-require-tokens"][..], "bootstrap-require-tokens: requires TLS"),
-        (&["--bootstrap-from", "backup", "--holders-stopped"], "leasehold cluster shorten-grace-period"),
         (&["--cluster-size-file", "/dev/null"], "cluster-size-file: /dev/null"),
     ] {
         let (code, output) = exit_code_and_stderr(serve_command(dir.path()).args(flags));

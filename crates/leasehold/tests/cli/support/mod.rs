@@ -199,6 +199,18 @@ impl Cluster {
         cluster.when_ready()
     }
 
+    /// Starts `count` nodes that wait for `cluster init`.
+    pub(crate) fn start_empty(count: usize, flags: &[&str]) -> Self {
+        Self::start_subset(count, count, &[flags, &["--bootstrap=false"]].concat())
+    }
+
+    /// Restores `backup` on a single node without a grace period, and waits until the node is ready.
+    pub(crate) fn restore(backup: &str, flags: &[&str]) -> Self {
+        let cluster = Self::start_empty(1, flags);
+        cluster.run(["cluster", "init", "--from", backup, "--grace-period", "0s"]).expect_success();
+        cluster.when_ready()
+    }
+
     /// A leader is not enough: a node can know one, and still reject calls.
     fn when_ready(self) -> Self {
         self.nodes.iter().for_each(|node| wait_until_ready(&node.addresses.http));

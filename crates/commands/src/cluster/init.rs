@@ -1,0 +1,120 @@
+//! `leasehold cluster init`: forms or restores a cluster from nodes that are all empty.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
+use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_cli_support::output;
+use leasehold_client::clock::Clock;
+use leasehold_client::{InitResponse, RestoreRequest, init_cluster};
+use leasehold_platform::settings::{decode_text, display_path};
+use serde::Serialize;
+
+use super::health::POLL_INTERVAL;
+use crate::{BackupReader, diagnose, print_result};
+
+pub(crate) const HELP: &str = "All nodes must be running and empty. To replace a lost cluster, use --from, because \
+     clients may still act on its locks. Run the command without --from or --without-backup only for a cluster that has \
+     never served. It needs the cluster secret if there is one, waits up to --timeout (here 30s by default) for the \
+     nodes, and can be repeated.\n\n\
+     Exit code: 0 if the cluster was formed, or already exists; 64 if the backup is invalid; 65 if a restore finds a node \
+     of the backup's cluster, or a node with other data; 69 if a node is unreachable.";
+
+/// How long to wait for nodes that are still starting, unless `--timeout` is set.
+const WAIT_DEFAULT: Duration = Duration::from_secs(30);
+/// The largest backup that a node accepts.
+const BACKUP_BYTES_MAX: u64 = 16 << 20;
+
+#[derive(Debug, clap::Args)]
+pub struct InitArgs {
+    /// Restore a lost cluster from this `cluster backup` file, or from standard input with `-`
+    #[arg(long, value_name = "BACKUP", group = "restore")]
+    from: Option<PathBuf>,
+    /// Replace a lost cluster that has no backup. Limits and principals are reset
+    #[arg(long, group = "restore")]
+    without_backup: bool,
+    /// Restore this admin's tokens too; can be repeated (default: no admin returns)
+    #[arg(long, value_name = "NAME", requires = "from", conflicts_with = "without_backup")]
+    keep_admin: Vec<String>,
+    /// Grant no locks for this long after a restore (default: the maximum TTL in the backup, or else the default one)
+    #[arg(long, value_name = "DUR", value_parser = parse_duration, requires = "restore")]
+    grace_period: Option<Duration>,
+    #[command(flatten)]
+    connection: ConnectionArgs,
+    #[command(flatten)]
+    output: OutputArgs,
+}
+
+#[derive(Debug, Serialize)]
+struct InitJson<'a> {
+    cluster_id: &'a str,
+    changed: bool,
+    restored: bool,
+    rehearsal: bool,
+}
+
+pub(crate) async fn run(args: InitArgs, backups: BackupReader) -> Result<Exit, Failure> {
+    let backup = args.from.as_deref().map(read_backup).transpose()?;
+    if let Some(backup) = &backup {
+        for line in (backups.describe_restore)(backup, &args.keep_admin)? {
+            output::print_notice(&format!("leasehold: {line}"));
+        }
+    }
+    let is_restore = backup.is_some() || args.without_backup;
+    let restore = RestoreRequest { backup, keep_admins: args.keep_admin, grace_period: args.grace_period };
+    let InitResponse { cluster_id, changed, restored, rehearsal } =
+        send_until_available(&args.connection, is_restore.then_some(&restore)).await?;
+    let text = match (changed, restored, rehearsal) {
+        (false, ..) => format!("cluster {cluster_id} already exists: nothing was changed"),
+        (true, false, _) => format!("formed cluster {cluster_id}"),
+        (true, true, false) => format!("restored the cluster as {cluster_id}"),
+        (true, true, true) => format!("started a rehearsal as cluster {cluster_id}"),
+    };
+    let json = InitJson { cluster_id: &cluster_id, changed, restored, rehearsal };
+    print_result(args.output.output, &json, || {
+        output::print_output(&text);
+        if changed && restored {
+            output::print_notice(
+                "leasehold: it grants no locks during its grace period: see `leasehold cluster status`",
+            );
+        }
+    })?;
+    Ok(Exit::Ok)
+}
+
+async fn send_until_available(
+    connection: &ConnectionArgs,
+    restore: Option<&RestoreRequest>,
+) -> Result<InitResponse, Failure> {
+    let (options, clock) = (connection.client_options(), Clock::system());
+    let (start, wait) = (clock.now(), connection.explicit_timeout().unwrap_or(WAIT_DEFAULT));
+    let mut is_first_failure = true;
+    loop {
+        match diagnose(&options, init_cluster(&options, restore).await).await {
+            Err(Failure { exit: Exit::Unavailable, message, .. }) if clock.now().since(start) < wait => {
+                if std::mem::take(&mut is_first_failure) {
+                    output::print_notice(&format!("leasehold: retrying: {message}"));
+                }
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+fn read_backup(path: &Path) -> Result<String, Failure> {
+    let is_stdin = path == Path::new("-");
+    let name = if is_stdin { "standard input".to_owned() } else { display_path(path).to_string() };
+    let invalid = |problem: String| Failure::usage(format!("--from: {name}: {problem}"));
+    let mut bytes = Vec::new();
+    let mut read = |source: &mut dyn Read| source.take(BACKUP_BYTES_MAX + 1).read_to_end(&mut bytes);
+    let length = if is_stdin { read(&mut io::stdin()) } else { File::open(path).and_then(|mut file| read(&mut file)) };
+    match length.map_err(|error| invalid(error.to_string()))? as u64 {
+        0 if is_stdin => Err(invalid("empty: with `kubectl exec` or `docker exec`, pass -i".to_owned())),
+        0..=BACKUP_BYTES_MAX => decode_text(&bytes).map_err(|error| invalid(error.to_string())),
+        _ => Err(invalid(format!("not a Leasehold backup: it is larger than {} MiB", BACKUP_BYTES_MAX >> 20))),
+    }
+}

@@ -1,0 +1,213 @@
+//! `cluster init`: decides to form or restore a cluster from nodes that are all empty (RULES.md, M58 and M84).
+//!
+//! Only the node with the lowest number in `--peers` decides, and the others forward the request to it. Concurrent
+//! requests therefore meet at one `InitRecord`, which accepts the first. Nothing is written before that decision, and
+//! `cluster::bootstrap` carries it out, so a request may be canceled at any point.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use leasehold_proto::peer as pb;
+use leasehold_state_machine::{ClusterId, LEVEL_ACCESS, LEVEL_RESTORE};
+use tonic::Code;
+
+use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::peer_survey::{PeerResponses, PeerSurvey};
+use crate::leader::bootstrap_command::initial_counter;
+use crate::leader::probe;
+use crate::storage::backup::{Backup, parse_cluster_id};
+use crate::storage::init_record::InitOutcome;
+use crate::storage::restore_options::{RestoreChecksum, RestoreOptions};
+use crate::transport::ConnectionPurpose;
+use crate::types::{Member, NodeNumber, RaftId};
+
+/// How long a node that lists only itself must have run before it forms a cluster, in case an existing cluster still
+/// has it as a member. That cluster's leader would send several heartbeats within this time.
+const SINGLE_NODE_DELAY: Duration = Duration::from_secs(2);
+
+/// Why `cluster init` did not succeed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum InitError {
+    /// A node is unreachable or still starting. The cluster may have been formed, and the request can be repeated.
+    #[error("{0}")]
+    Unavailable(String),
+    /// An operator must intervene. Nothing was changed.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+/// A responding node that belongs to a cluster.
+struct ClusterMember {
+    cluster: ClusterId,
+    node: NodeNumber,
+    address: String,
+}
+
+impl ClusterMember {
+    fn from_response(address: &str, response: &pb::IdentifyResponse) -> Option<Self> {
+        let cluster = parse_cluster_id(response.cluster_id.as_ref()?).ok()?;
+        Some(Self { cluster, node: RaftId(response.node_id).number(), address: address.to_owned() })
+    }
+
+    /// Returns the result of an init that has found this member.
+    fn into_outcome(self, restore: Option<&RestoreOptions>) -> Result<InitOutcome, InitError> {
+        let Self { cluster, node, address } = self;
+        let Some(restore) = restore.filter(|restore| !RestoreChecksum::of(&restore.to_text()).is_in(cluster)) else {
+            return Ok(InitOutcome { cluster, is_changed: false });
+        };
+        Err(InitError::Rejected(if restore.backup.as_ref().is_some_and(|backup| backup.cluster == cluster) {
+            format!(
+                "node {node} at {address} is still running as a member of the cluster that was backed up. If that \
+                 cluster has a quorum, there is nothing to restore: to try a backup, use rehearse-from. Otherwise stop \
+                 that node, and move its data directory aside"
+            )
+        } else {
+            format!(
+                "node {node} at {address} already belongs to cluster {cluster}. To restore anyway and lose the locks \
+                 of that cluster, stop its nodes, move their data directories aside, and start them again"
+            )
+        }))
+    }
+}
+
+impl Bootstrap {
+    /// Forms a cluster, and returns once its first entry is applied. The caller must limit the time.
+    pub(crate) async fn init(&self, restore: Option<&RestoreOptions>) -> Result<InitOutcome, InitError> {
+        let outcome = self.find_or_decide(restore).await?;
+        if self.init_record.pending().is_some() {
+            let mut applied = self.published.watch_applied_index();
+            // The sender lives as long as `published`.
+            let _ = applied.wait_for(|_| self.published.state.read().cluster().is_some()).await;
+        }
+        Ok(outcome)
+    }
+
+    async fn find_or_decide(&self, restore: Option<&RestoreOptions>) -> Result<InitOutcome, InitError> {
+        if let Some(cluster) = self.identity.get().cluster {
+            return self.as_member_of(cluster).into_outcome(restore);
+        }
+        let survey = PeerSurvey::run(&self.options, &self.transport).await.map_err(InitError::Rejected)?;
+        let peers = &self.options.peers;
+        let as_member = |(node, response)| ClusterMember::from_response(&peers[node], response);
+        if let Some(member) = survey.responses.iter().find_map(as_member) {
+            return member.into_outcome(restore);
+        }
+        // A rehearsal replaces nothing, and never contacts the cluster of its backup.
+        if let Some(backup) = restore.and_then(|restore| restore.backup.as_ref())
+            && !self.identity.is_rehearsal()
+            && let Some(member) = self.find_old_member(backup).await
+        {
+            return member.into_outcome(restore);
+        }
+        if let Some(reason) = survey.describe_missing_peers() {
+            return Err(InitError::Unavailable(reason));
+        }
+        match survey.responses.first_key_value().filter(|(node, _)| **node < self.options.node_id) {
+            Some((node, response)) => self.forward_init(*node, response, restore).await,
+            None => self.decide(restore, &survey.responses).await,
+        }
+    }
+
+    fn as_member_of(&self, cluster: ClusterId) -> ClusterMember {
+        ClusterMember { cluster, node: self.options.node_id, address: self.options.peer_address.clone() }
+    }
+
+    /// Looks for the backup's cluster at its addresses outside `--peers`. A restored cluster shuts the old one down, so
+    /// restoring last night's backup in a second installation would be an outage in the first.
+    async fn find_old_member(&self, backup: &Backup) -> Option<ClusterMember> {
+        let addresses = backup.addresses().filter(|address| !self.transport.address_book.is_configured(address));
+        let requests = addresses.map(|address| async move {
+            ClusterMember::from_response(address, &self.transport.identify(address).await.ok()?)
+        });
+        join_all(requests).await.into_iter().flatten().find(|member| member.cluster == backup.cluster)
+    }
+
+    /// The recipient may forward the request again, but only to a lower number, so there is no cycle.
+    async fn forward_init(
+        &self,
+        node: NodeNumber,
+        identity: &pb::IdentifyResponse,
+        restore: Option<&RestoreOptions>,
+    ) -> Result<InitOutcome, InitError> {
+        let address = &self.options.peers[&node];
+        let member = Member { incarnation: identity.incarnation, ..Member::default() };
+        let request = pb::InitRequest { restore: restore.map(RestoreOptions::to_text) };
+        let request = self.transport.request_to(RaftId(identity.node_id), &member, request);
+        let call = async { self.transport.client(address, ConnectionPurpose::Control)?.init(request).await };
+        let response = call.await.map(tonic::Response::into_inner).map_err(|status| match status.code() {
+            Code::FailedPrecondition => InitError::Rejected(status.message().to_owned()),
+            Code::Unimplemented => {
+                InitError::Rejected(format!("node {node} forms the cluster, but runs an older build: upgrade it"))
+            }
+            _ => InitError::Unavailable(format!("node {node} at {address}: {}", status.message())),
+        })?;
+        let cluster = parse_cluster_id(&response.cluster_id).map_err(InitError::Unavailable)?;
+        Ok(InitOutcome { cluster, is_changed: response.changed })
+    }
+
+    /// Commits this node to forming the cluster. It must have the lowest number, and all `peers` must be new.
+    pub(super) async fn decide(
+        &self,
+        requested: Option<&RestoreOptions>,
+        peers: &PeerResponses,
+    ) -> Result<InitOutcome, InitError> {
+        let rehearsal =
+            if requested.is_none() { self.configured_rehearsal().map_err(InitError::Rejected)? } else { None };
+        let restore = requested.or(rehearsal.as_ref());
+        self.check_single_node()?;
+        self.check_levels(restore, peers).map_err(InitError::Rejected)?;
+        // The first leader derives the token and lease counters from the clocks.
+        probe::read_clocks(&self.raft, &self.published, &self.transport).await;
+        self.transport.peer_clocks.wait_for_readings().await;
+        let now = self.transport.peer_clocks.median_time();
+        initial_counter(restore, now).map_err(|error| InitError::Rejected(error.to_string()))?;
+        self.bootstrap_command.check_size(restore, now, self.options.level_max).map_err(InitError::Rejected)?;
+        match self.init_record.commit(restore) {
+            Ok(InitOutcome { cluster, is_changed: false }) => self.as_member_of(cluster).into_outcome(requested),
+            Ok(outcome) => Ok(outcome),
+            Err(error) => Err(InitError::Unavailable(format!("cannot record the new cluster: {error}"))),
+        }
+    }
+
+    /// Returns the restore that `rehearse-from` describes.
+    pub(super) fn configured_rehearsal(&self) -> Result<Option<RestoreOptions>, String> {
+        let backup = self.options.rehearse_from.clone().transpose();
+        let mut backup = backup.map_err(|problem| format!("rehearse-from: {problem}"))?;
+        if let Some(backup) = &mut backup {
+            backup.remove_admins(&[])?;
+        }
+        Ok(backup.map(|backup| RestoreOptions { backup: Some(backup), grace_period: None }))
+    }
+
+    /// A node that lists only itself has no peer to report that the cluster has grown since.
+    fn check_single_node(&self) -> Result<(), InitError> {
+        if self.options.peers.len() > 1 {
+            return Ok(());
+        }
+        if let Some(reason) = self.describe_join_hint() {
+            return Err(InitError::Rejected(reason));
+        }
+        let waited = self.options.clock.monotonic().saturating_sub(self.started_at);
+        // A cluster on other machines cannot have this node as a member under a loopback address.
+        if waited < SINGLE_NODE_DELAY && !leasehold_platform::net::is_loopback(&self.options.peer_address) {
+            return Err(InitError::Unavailable(
+                "checking whether an existing cluster has this node as a member".into(),
+            ));
+        }
+        Ok(())
+    }
+
+    fn check_levels(&self, restore: Option<&RestoreOptions>, peers: &PeerResponses) -> Result<(), String> {
+        let (level, purpose) = match restore {
+            Some(restore) => (restore.backup.as_ref().map_or(LEVEL_RESTORE, Backup::required_level), "this restore"),
+            None if self.options.bootstrap_requires_tokens => (LEVEL_ACCESS, "requiring access tokens"),
+            None => return Ok(()),
+        };
+        let own = (self.options.node_id, self.options.level_max);
+        let mut levels = [own].into_iter().chain(peers.iter().map(|(node, peer)| (*node, peer.level_max)));
+        match levels.find(|(_, level_max)| *level_max < level) {
+            Some((node, _)) => Err(format!("node {node} is too old: {purpose} needs format level {level}. Upgrade it")),
+            None => Ok(()),
+        }
+    }
+}

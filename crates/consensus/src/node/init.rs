@@ -1,0 +1,45 @@
+//! The node's entry points for `cluster init`, which `cluster::init` implements.
+
+use tokio::time::Instant;
+
+use super::{Node, RaftInstance};
+use crate::cluster::bootstrap::MembershipState;
+use crate::cluster::init::InitError;
+use crate::storage::init_record::InitOutcome;
+use crate::storage::restore_options::RestoreOptions;
+
+impl Node {
+    /// Forms a cluster from this node and its peers, if all of them are empty. With `restore`, the cluster replaces a
+    /// lost one. Can be called on any node, concurrently and repeatedly.
+    pub async fn init(&self, restore: Option<RestoreOptions>, deadline: Instant) -> Result<InitOutcome, InitError> {
+        let instance = self.instance();
+        let unavailable = |reason: &str| Err(InitError::Unavailable(reason.to_owned()));
+        tokio::select! {
+            biased;
+            outcome = Box::pin(instance.bootstrap.init(restore.as_ref())) => outcome,
+            () = tokio::time::sleep_until(deadline) => unavailable("timed out waiting for the cluster to form"),
+            () = instance.stop.cancelled() => unavailable("this node is stopping"),
+        }
+    }
+
+    /// Returns whether this node is empty, has found no cluster, and will not form one by itself.
+    #[must_use]
+    pub fn is_awaiting_init(&self) -> bool {
+        self.instance().awaiting_init_reason().is_some()
+    }
+}
+
+impl RaftInstance {
+    pub(super) fn awaiting_init_reason(&self) -> Option<String> {
+        let MembershipState::AwaitingInit(reason) = &*self.membership_state.lock() else { return None };
+        Some(reason.clone())
+    }
+
+    /// Deletes the record of an init, and with it the copy of the backup, once the first entry is applied.
+    pub(super) async fn remove_init_record(&self) {
+        let mut applied = self.published.watch_applied_index();
+        if applied.wait_for(|_| self.published.state.read().cluster().is_some()).await.is_ok() {
+            self.init_record.remove();
+        }
+    }
+}

@@ -1,0 +1,30 @@
+//! What `cluster init --from` prints about its backup, before it contacts a node.
+
+use std::time::Duration;
+
+use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::output::{format_age_ms, sanitize};
+use leasehold_consensus::Backup;
+use leasehold_consensus::clock::Clock;
+
+/// Validates the backup, and returns lines with its age and the principals that return.
+pub(super) fn describe_restore(text: &str, keep_admins: &[String]) -> Result<Vec<String>, Failure> {
+    let mut backup = Backup::parse(text).map_err(|error| Failure::usage(format!("--from: {error}")))?;
+    let removed =
+        backup.remove_admins(keep_admins).map_err(|problem| Failure::usage(format!("--keep-admin: {problem}")))?;
+    let age = match Clock::system().unix_time().checked_sub(Duration::from_secs(backup.created_at_s)) {
+        Some(age) => format!("{} ago", format_age_ms(age.as_secs().saturating_mul(1_000))),
+        None => "ahead of this machine's clock".to_owned(),
+    };
+    let principals = backup.principals.iter().map(|entry| format!("{} ({})", entry.name, entry.role));
+    let principals = principals.reduce(|all, principal| all + ", " + &principal).unwrap_or_else(|| "none".to_owned());
+    let mut lines = vec![
+        format!("the backup is of cluster {}, dated {} ({age})", backup.cluster, backup.format_created_at()),
+        format!("principals that return: {}", sanitize(&principals)),
+    ];
+    if !removed.is_empty() {
+        let names = removed.join(", ");
+        lines.push(format!("admins that do not return: {}. To keep one, pass --keep-admin NAME", sanitize(&names)));
+    }
+    Ok(lines)
+}

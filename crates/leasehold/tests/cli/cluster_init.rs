@@ -1,0 +1,139 @@
+//! Tests for `leasehold cluster init`.
+
+use std::fs::File;
+
+use leasehold_consensus::Backup;
+use leasehold_state_machine::Limit;
+
+use crate::support::{Cluster, RunOutput, assert_fails, eventually, generate_secret_file, http_get, leasehold, run};
+
+const ADVICE: &str = "run `leasehold cluster init --from BACKUP`. Only for a cluster that has never served";
+
+/// Writes `text` to a file in the cluster's directory, and returns its path.
+fn save(cluster: &Cluster, name: &str, text: &str) -> String {
+    let path = cluster.dir.path().join(name);
+    std::fs::write(&path, text).unwrap();
+    path.to_str().unwrap().to_owned()
+}
+
+fn save_backup(cluster: &Cluster) -> String {
+    save(cluster, "backup", &cluster.run(["cluster", "backup"]).expect_success().stdout)
+}
+
+fn assert_prints(output: RunOutput, text: &str) {
+    assert!(output.code == 0 && output.stdout.contains(text), "{output:?}");
+}
+
+#[test]
+fn empty_nodes_report_what_to_run_until_init_forms_the_cluster() {
+    let cluster = Cluster::start_empty(3, &["--join"]);
+    let http = cluster.listen_addresses()[2];
+    eventually("the node is not ready", || http_get(http, "/readyz").contains(ADVICE));
+    assert!(http_get(http, "/metrics").contains("\nleasehold_awaiting_init 1\n"));
+    assert!(http_get(http, "/v1/cluster").contains(ADVICE), "the console's banner");
+    eventually("the status has the advice", || cluster.run(["cluster", "status"]).stderr.contains(ADVICE));
+    let health = cluster.run(["cluster", "health"]);
+    assert!(health.code == 69 && health.stdout.contains(ADVICE), "{health:?}");
+    let third = cluster.listen_addresses()[6];
+    cluster.run(["cluster", "can-stop", "--wait", "1m", "--endpoints", third]).expect_success();
+
+    assert_prints(cluster.run(["cluster", "init", "--endpoints", third]), "formed cluster");
+    cluster.run(["cluster", "health", "--wait", "30s"]).expect_success();
+    let (token, _) = cluster.acquire("a");
+    assert_prints(cluster.run(["cluster", "init"]), "already exists: nothing was changed");
+    assert_fails(cluster.run(["cluster", "init", "--without-backup"]), 65, "already belongs to cluster");
+    assert_eq!(cluster.get_lock("a")["holders"][0]["token"], token);
+    assert!(http_get(http, "/metrics").contains("\nleasehold_awaiting_init 0\n"));
+}
+
+#[test]
+fn init_names_the_node_that_is_missing() {
+    let cluster = Cluster::start_subset(1, 2, &["--bootstrap=false"]);
+    assert_fails(cluster.run(["cluster", "init", "--timeout", "3s"]), 69, "unreachable: node 2");
+}
+
+#[test]
+fn restore_needs_the_secret_and_revives_only_the_named_admins() {
+    let (_file, secret) = generate_secret_file();
+    let mut lost = Cluster::start_secured(1, &secret);
+    let grant = |name: &str, role: &str| {
+        let granted = lost.run(["access", "grant", name, "--role", role, "--namespace", "default"]).expect_success();
+        save(&lost, name, &granted.stdout)
+    };
+    let tokens = [grant("alice", "admin"), grant("bob", "admin"), grant("shop", "use")];
+    lost.run(["access", "require", "on"]).expect_success();
+    let backup = save_backup(&lost);
+    let ca = save(&lost, "ca.pem", &run(leasehold().args(["secret", "ca", &secret])).stdout);
+    let mut cluster = Cluster::start_empty(2, &["--secret-file", &secret]);
+    let anonymous = cluster.run(["cluster", "init", "--tls-ca", &ca]);
+    let with_token = cluster.run(["cluster", "init", "--tls-ca", &ca, "--token-file", &tokens[0]]);
+    for denied in [anonymous, with_token] {
+        assert_fails(denied, 65, "cluster secret");
+    }
+    cluster.secret_file = Some(secret.clone());
+    assert_fails(cluster.run(["cluster", "init", "--from", &backup]), 65, "is still running");
+    assert_eq!(lost.stop_first_node(), 0);
+    assert_fails(Cluster::start_empty(1, &[]).run(["cluster", "init", "--from", &backup]), 65, "has no TLS");
+    assert_fails(cluster.run(["cluster", "init", "--from", &backup, "--keep-admin", "shop"]), 64, "no admin named");
+
+    let restore = ["cluster", "init", "--from", "-", "--keep-admin", "bob"];
+    let restored = run(cluster.command(restore).stdin(File::open(&backup).unwrap())).expect_success();
+    for expected in [" ago)", "principals that return: bob (admin), shop (use)\n", "do not return: alice."] {
+        assert!(restored.stderr.contains(expected), "{expected}: {restored:?}");
+    }
+    assert_prints(restored, "restored the cluster");
+    assert_prints(cluster.run(["cluster", "init", "--from", &backup, "--keep-admin", "bob"]), "nothing was changed");
+    assert!(cluster.run(["cluster", "status"]).stderr.contains("starts granting locks in 25 h"));
+    cluster.run(["cluster", "shorten-grace-period", "0s"]).expect_success();
+    cluster.run(["cluster", "health", "--wait", "30s"]).expect_success();
+    cluster.secret_file = None;
+    let codes = tokens.map(|token| cluster.run(["get", "a", "--tls-ca", &ca, "--token-file", &token]).code);
+    assert_eq!(codes, [65, 0, 0]);
+}
+
+#[test]
+fn restore_without_backup_has_a_grace_period() {
+    let cluster = Cluster::start_empty(1, &[]);
+    assert_fails(cluster.run(["cluster", "init", "--grace-period", "1h"]), 64, "--without-backup");
+    assert_prints(cluster.run(["cluster", "init", "--without-backup", "--grace-period", "70h"]), "restored");
+    assert!(cluster.run(["cluster", "status"]).stderr.contains("starts granting locks in 70 h"));
+}
+
+#[test]
+fn bad_backup_is_rejected_and_one_larger_than_a_message_is_restored() {
+    let mut lost = Cluster::start();
+    let mut backup = Backup::parse(&lost.run(["cluster", "backup"]).stdout).unwrap();
+    assert_eq!(lost.stop_first_node(), 0);
+    let namespace = |number: u32| format!("{number:060}");
+    let overrides = [(Limit::LeasesMax, 55), (Limit::TtlMsMax, 60_000)];
+    backup.limit_overrides = (0..12_000).map(|number| (namespace(number), overrides.into())).collect();
+    let text = backup.to_text();
+    assert!(text.len() > 1 << 20);
+
+    let cluster = Cluster::start_empty(2, &[]);
+    for (bad, expected) in [("", "is empty"), ("[limits]", "not a Leasehold backup"), (&text[..900], "truncated")] {
+        assert_fails(cluster.run(["cluster", "init", "--from", &save(&lost, "bad", bad)]), 64, expected);
+    }
+    std::fs::write(lost.dir.path().join("bad"), b"\x1f\x8b\x08\0").unwrap();
+    assert_fails(run(cluster.command(["cluster", "init", "--from", "bad"]).current_dir(&lost.dir)), 64, "decompress");
+
+    let (file, second) = (save(&lost, "large", &text), cluster.listen_addresses()[3]);
+    cluster.run(["cluster", "init", "--from", &file, "--grace-period", "0s", "--endpoints", second]).expect_success();
+    cluster.run(["cluster", "health", "--wait", "30s"]).expect_success();
+    let restored = Backup::parse(&cluster.run(["cluster", "backup"]).stdout).unwrap();
+    assert!(restored.limit_overrides == backup.limit_overrides);
+}
+
+#[test]
+fn leftover_restore_setting_neither_stops_a_node_nor_forms_a_cluster() {
+    let mut original = Cluster::start();
+    let backup = save_backup(&original);
+    let (token, _) = original.acquire("a");
+    let leftovers = ["--restore", "/missing", "--holders-stopped", "--bootstrap-from", &backup];
+    original = original.restart(&leftovers);
+    assert_eq!(original.get_lock("a")["holders"][0]["token"], token);
+    let log = original.stop_all_and_read_logs(rustix::process::Signal::TERM).concat();
+    assert!(log.contains("bootstrap-from: ignored"), "{log}");
+    let emptied = Cluster::start_subset(1, 1, &leftovers);
+    eventually("the node waits", || emptied.run(["cluster", "status"]).stderr.contains(ADVICE));
+}
