@@ -3,7 +3,7 @@
 use std::io;
 
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpgid, getpid, kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process};
 use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 
 use crate::os::{ProcessEntry, SignalMask};
@@ -35,7 +35,7 @@ pub fn process_table(_ancestor: Pid, _depth_max: usize) -> io::Result<Vec<Proces
         (process.status() != ProcessStatus::Zombie && !pid.is_init()).then(|| ProcessEntry {
             process: Process { pid },
             parent,
-            group: getpgid(Some(pid)).ok(),
+            group: group_of(pid),
         })
     };
     let system = read(ProcessesToUpdate::All);
@@ -61,6 +61,11 @@ pub fn ignored_signals(_: Pid) -> Option<SignalMask> {
 /// Returns `true`: only Linux has control groups.
 pub fn shares_control_group(_: Pid) -> bool {
     true
+}
+
+/// The kernel's own processes have the group 0, for which rustix's `getpgid` is unsound.
+fn group_of(pid: Pid) -> Option<Pid> {
+    Pid::from_raw(nix::unistd::getpgid(Some(nix::unistd::Pid::from_raw(pid.as_raw_pid()))).ok()?.as_raw())
 }
 
 fn read(processes: ProcessesToUpdate<'_>) -> System {
