@@ -91,7 +91,7 @@ done
 # The packages of MySQL and MariaDB conflict, and the nightly job has MySQL.
 [ "$run_number" != 0 ] || part fence/mariadb run_script dev faults/fence mariadb
 
-for check in upgrade clients server; do
+for check in upgrade production clients server; do
   part "released/$check" tests/run check/released "$check"
 done
 
