@@ -22,11 +22,12 @@ LONG_TTL_MS = 600_000
 
 
 class Cluster(cluster.Cluster):
-    """If `secure`, the nodes require TLS and tokens."""
+    """If `secure`, the nodes require TLS and tokens. With `backup`, they restore it without a grace period."""
 
-    def __init__(self, binary: Path, directory: Path, secure: bool) -> None:
+    def __init__(self, binary: Path, directory: Path, secure: bool, backup: Path | None = None) -> None:
         super().__init__(binary, directory, [])
-        self.secure = secure
+        self.secure, self.backup = secure, backup
+        self.forms_itself = backup is None
         # Held by a scenario that moves the leadership.
         self.leadership = asyncio.Lock()
         self._token = ""
@@ -52,6 +53,8 @@ class Cluster(cluster.Cluster):
             node.command = self.serve_command(node, "--config", config, "--log-format", "json", *extra_flags)
             await node.start(cleanup)
             await _read_addresses(node)
+        if self.backup:
+            await self.cli("cluster", "init", "--from", str(self.backup), "--grace-period", "0s")
         await self.until_ready()
         if self.secure:
             self._token = await self.cli("access", "grant", "harness", "--namespace", "*", "--role", "admin")

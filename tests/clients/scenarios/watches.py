@@ -24,8 +24,9 @@ async def require_leader(leaders: Handle, cluster: Cluster) -> None:
 
 
 async def watch_across_restore(trial: Trial) -> None:
-    lost, restored = (Cluster(trial.suite.options.binary, trial.directory / name, secure=False) for name in ("lost", "restored"))
-    backup = trial.directory / "backup"
+    binary, backup = trial.suite.options.binary, trial.directory / "backup"
+    lost = Cluster(binary, trial.directory / "lost", secure=False)
+    restored = Cluster(binary, trial.directory / "restored", secure=False, backup=backup)
     async with contextlib.AsyncExitStack() as lost_nodes:
         await lost.start(1, lost_nodes)
         await lost.hold(LOCK)
@@ -38,7 +39,7 @@ async def watch_across_restore(trial: Trial) -> None:
         revision = (await lost.call("lock", name=LOCK))["revision"]
 
     trial.step("the new log grows past the revision of the watches")
-    await restored.start(1, trial.cleanup, "--restore", backup, "--holders-stopped")
+    await restored.start(1, trial.cleanup)
     leader = await restored.hold(LOCK)
     for _ in range(revision):
         await restored.hold(trial.unique("other"))

@@ -141,6 +141,8 @@ class Cluster:
         self.binary, self.directory, self.nodes = binary, directory, list(nodes)
         self.secret, self.ca = directory / "secret", directory / "ca.pem"
         self._secret_flags: list[Word] = []
+        # Only nodes on loopback can. Otherwise, the nodes wait for `init`.
+        self.forms_itself = all(node.peer.ip.startswith("127.") for node in nodes)
 
     async def enable_tls(self) -> None:
         """Creates the secret for all later commands."""
@@ -155,7 +157,8 @@ class Cluster:
     def serve_command(self, node: Node, *flags: Word) -> list[Word]:
         peers = ",".join(f"{peer.number}={peer.relay or peer.peer}" for peer in self.nodes)
         listeners = {"listen": node.grpc, "peer-listen": node.peer, "http-listen": node.http, "redis-listen": node.redis}
-        own = [f"--node-id={node.number}", f"--data-dir={node.disk}/data", f"--peers={peers}", "--bootstrap"]
+        own = [f"--node-id={node.number}", f"--data-dir={node.disk}/data", f"--peers={peers}"]
+        own += ["--bootstrap"] if self.forms_itself else []
         own += [f"--{name}={address}" for name, address in listeners.items() if address]
         # Some rigs run the nodes in network namespaces, and those that need tokens require them later.
         own += ["--bootstrap-require-tokens=false" if self._secret_flags else "--insecure"]
@@ -165,6 +168,8 @@ class Cluster:
         for node in self.nodes:
             node.command = self.serve_command(node, *flags)
             await node.start(cleanup)
+        if not self.forms_itself:
+            await self.cli("cluster", "init")
 
     async def until_ready(self) -> None:
         for node in self.nodes:

@@ -42,6 +42,10 @@ class System(ABC):
     def server_command(self, node: Node) -> list[Word]: ...
 
     @abstractmethod
+    async def form_cluster(self) -> None:
+        """Called once, after the servers were started."""
+
+    @abstractmethod
     def holder_commands(self, suffix: str) -> dict[str, list[Word]]:
         """Returns one command per client, by lock name. Each prints the name once it holds the lock, and exits if it loses it."""
 
@@ -82,6 +86,9 @@ class Leasehold(System):
 
     def server_command(self, node: Node) -> list[Word]:
         return Cluster(self.binary, SCRATCH, self.nodes).serve_command(node)
+
+    async def form_cluster(self) -> None:
+        await Cluster(self.binary, SCRATCH, self.nodes).cli("cluster", "init")
 
     def holder_commands(self, suffix: str) -> dict[str, list[Word]]:
         cli, python = f"cli-{suffix}", f"python-{suffix}"
@@ -126,6 +133,9 @@ class Etcd(System):
         flags += f" --listen-client-urls http://{node.address}:2379 --advertise-client-urls http://{node.address}:2379"
         flags += f" --listen-peer-urls http://{node.address}:2380 --initial-advertise-peer-urls http://{node.address}:2380"
         return [self.binary, *flags.split()]
+
+    async def form_cluster(self) -> None:
+        """--initial-cluster does that."""
 
     def holder_commands(self, suffix: str) -> dict[str, list[Word]]:
         lock = f"etcdctl-{suffix}"

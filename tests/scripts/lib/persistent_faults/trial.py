@@ -156,6 +156,7 @@ async def _start_cluster(system: System) -> None:
     for node in system.nodes:
         node.command = system.server_command(node)
         node.supervise()
+    await system.form_cluster()
 
     async def is_healthy() -> bool:
         return all(await asyncio.gather(*map(system.grant, system.nodes))) and await system.health() == "healthy"

@@ -7,7 +7,7 @@ from typing import Awaitable, Callable, NamedTuple
 
 from launcher.cluster import ROOT
 
-from . import maintenance, membership, restores
+from . import init, maintenance, membership, restores
 from .world import World
 
 
@@ -41,6 +41,7 @@ PROCEDURES = {
     "lose-disk": Procedure(maintenance.lose_disk, 3, "runbook.md#A node lost its data", "kubernetes.md#Replace a lost volume"),
     "change-secret": Procedure(maintenance.change_secret, 3, SECRET, SECRET),
     "back-up": Procedure(World.back_up, 2, "run.md#Back up", "kubernetes.md#Back up"),
+    "init-again": Procedure(init.init_again, 3, "production.md#Form the cluster", "kubernetes.md#Install"),
     "rehearse": Procedure(restores.rehearse, 2, *REHEARSAL),
     "rehearse-wrongly": Procedure(restores.rehearse_wrongly, 2, MISTAKES, MISTAKES),
     "lose-majority": Procedure(restores.lose_majority, 2, *RESTORE),

@@ -13,15 +13,16 @@ import signal
 import socket
 import time
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, Iterator, NamedTuple
 
 from launcher.cluster import Address, Node
 from launcher.processes import DEADLINE_S, Hang, Word, bounded, environment, kill, until
 
 # Not the default ports, on which a developer's own node may listen for all addresses.
 PORTS = 27400, 27401, 27402
-# The exit code of a node that was removed, or whose cluster was replaced.
+# The exit code of a rejected command, and of a node that was removed or whose cluster was replaced.
 EXIT_REJECTED = 65
+EXIT_UNAVAILABLE = 69
 # How the cluster reports a node on a busy machine.
 BUSY = "keeps pausing"
 
@@ -51,8 +52,6 @@ class Site:
         self.binary, self.directory, self.cleanup = binary, directory, cleanup
         # A process of these machines must not exit.
         self.running: set[Machine] = set()
-        # False for 0.5.0, which has only the flag --bootstrap-from.
-        self.has_restore_keys = True
         self._subnet, self._hosts = self._reserve_subnet(), itertools.count(1)
 
     def _reserve_subnet(self) -> str:
@@ -73,13 +72,12 @@ class Site:
         with (self.directory / "steps.log").open("a") as log:
             print(time.strftime("%H:%M:%S", time.gmtime()), text, file=log)
 
-    async def run(self, *words: Word) -> Result:
+    async def run(self, *words: Word, stdin: bytes = b"") -> Result:
         pipe = asyncio.subprocess.PIPE
-        process = await asyncio.create_subprocess_exec(
-            self.binary, *words, env=environment(), stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe
-        )
+        source = pipe if stdin else asyncio.subprocess.DEVNULL
+        process = await asyncio.create_subprocess_exec(self.binary, *words, env=environment(), stdin=source, stdout=pipe, stderr=pipe)
         try:
-            out, errors = await process.communicate()
+            out, errors = await process.communicate(stdin or None)
         finally:
             await kill(process)
         return Result(await process.wait(), out.decode(), errors.decode())
@@ -109,8 +107,6 @@ class Machine(Node):
         self.command = [self.site.binary, "serve", "--config", self.config]
         if self.size_file.exists():
             self.command = [*self.command, "--cluster-size-file", self.size_file]
-        if not self.site.has_restore_keys and (backup := settings.pop("bootstrap-from", None) or settings.pop("rehearse-from", None)):
-            self.command = [*self.command, "--bootstrap", f"--bootstrap-from={backup}"]
         values = {key: value if isinstance(value, int) else str(value) for key, value in settings.items()}
         self.config.write_text("".join(f"{key} = {json.dumps(value)}\n" for key, value in values.items()))
 
@@ -176,7 +172,7 @@ class Installation:
         machine.settings = dict(settings)
         if self.secret:
             shutil.copy(self.secret, machine.secret)
-            machine.settings.update({"secret-file": machine.secret, "bootstrap-require-tokens": True})
+            machine.settings["secret-file"] = machine.secret
         self.machines = sorted([*self.machines, machine], key=lambda member: member.number)
         return machine
 
@@ -229,11 +225,19 @@ class Installation:
         for machine in self.machines:
             await machine.until_ready()
 
-    async def freeze(self, duration_s: float) -> None:
-        """Makes all nodes unreachable for a while, which needs no firewall."""
-        self.site.note(f"  freeze {self.role} for {duration_s} s")
-        for machine in self.machines:
+    @contextlib.contextmanager
+    def frozen(self, *machines: Machine) -> Iterator[None]:
+        """Makes `machines`, or all machines, unreachable, which needs no firewall."""
+        machines = machines or tuple(self.machines)
+        self.site.note(f"  freeze {self.role} nodes {[machine.number for machine in machines]}")
+        for machine in machines:
             machine.process.send_signal(signal.SIGSTOP)
-        await asyncio.sleep(duration_s)
-        for machine in self.machines:
-            machine.process.send_signal(signal.SIGCONT)
+        try:
+            yield
+        finally:
+            for machine in machines:
+                machine.process.send_signal(signal.SIGCONT)
+
+    async def freeze(self, duration_s: float) -> None:
+        with self.frozen():
+            await asyncio.sleep(duration_s)

@@ -18,11 +18,7 @@ LATE_S = 3
 async def _join(world: World, number: int, ip: str | None = None) -> None:
     """Starts a new node with a copy of the first node's config file, and then edits `peers` on the others without a restart."""
     production = world.production
-    settings = {key: value for key, value in production.machines[0].settings.items() if key != "bootstrap"}
-    machine = production.prepare(number, {**settings, "join": True}, ip)
-    if "bootstrap-from" in settings:
-        # The setting was left in the config file, but nobody copies the backup to a new machine.
-        machine.settings["bootstrap-from"] = machine.directory / "missing.backup"
+    machine = production.prepare(number, {**production.machines[0].settings, "join": True}, ip)
     machine.move_data_aside()
     production.configure(machine)
     await machine.boot()

@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 from pathlib import Path
 
-from launcher.processes import Hang, until
+from launcher.processes import Hang, Word, until
 
 from .holders import TTL_S
+from .init import init_cluster, require_restore_rejected, until_waiting
 from .installation import Failure, Installation, Machine, require
-from .maintenance import restart
-from .world import World
+from .world import ADMIN, World
 
-# Longer than a restoring node waits for a response.
+# Longer than a node waits for a peer's response.
 FREEZE_S = 3
 
 
@@ -26,6 +25,11 @@ async def lose_majority(world: World) -> None:
     world.protected.clear()
     for machine in lost:
         await machine.crash()
+    replacements, abandoned = _replace_machines(world, lost)
+    start_early = world.chance(0.5, "the replacements start while the survivors run")
+    if start_early:
+        await _boot_empty(world, replacements)
+        await require_restore_rejected(world, production, world.draw.choice(replacements))
     for machine in survivors:
         await machine.shut_down()
     file = world.backup.file
@@ -34,7 +38,8 @@ async def lose_majority(world: World) -> None:
         world.site.note(f"  back up {survivor.name}")
         file = survivor.directory / "survivor.backup"
         await world.site.output("cluster", "backup", "--data-dir", survivor.data, "--file", file)
-    await _restore(world, file, lost, frozenset(machine.ip for machine in lost))
+    await _boot_empty(world, survivors if start_early else production.machines)
+    await _restore(world, file, abandoned)
 
 
 async def lose_everything(world: World) -> None:
@@ -42,44 +47,47 @@ async def lose_everything(world: World) -> None:
     world.protected.clear()
     for machine in production.machines:
         await machine.crash()
-    if not world.chance(0.5, "the nodes start again with empty disks"):
-        return await _restore(world, world.backup.file, list(production.machines), world.backup.addresses)
-    await _start_with_empty_disks(world)
-    for machine in production.machines:
-        await machine.shut_down()
-    await _restore(world, world.backup.file, [], frozenset())
+    _, abandoned = _replace_machines(world, list(production.machines))
+    if world.chance(0.3, "the config files have the settings of an earlier release's restore"):
+        for machine in production.machines:
+            machine.settings.update({"bootstrap": True, "bootstrap-from": world.backup.file})
+        production.configure()
+    await _boot_empty(world, production.machines)
+    if world.chance(0.5, "the operator comes late"):
+        await until_waiting(production)
+        await _require_no_grant(world, production)
+    if world.chance(0.2, "there is no backup"):
+        return await _restore(world, None, [])
+    # A restored cluster finds the lost nodes only at the addresses in its backup.
+    await _restore(world, world.backup.file, [old for old in abandoned if old.ip in world.backup.addresses])
 
 
-async def _start_with_empty_disks(world: World) -> None:
+def _replace_machines(world: World, lost: list[Machine]) -> tuple[list[Machine], list[Machine]]:
+    """Returns the machines that take the place of `lost`, and the lost ones whose addresses are no longer used."""
     production = world.production
-    files = [machine.settings.get("bootstrap-from") for machine in production.machines]
-    can_restore = all(isinstance(file, Path) and file.exists() for file in files)
-    for machine in production.machines:
-        machine.move_data_aside()
-    for machine in production.machines:
-        # A node exits if it must restore a file that it does not have.
-        await machine.boot(must_run=can_restore or not any(files))
-    if can_restore:
-        await _until_in_grace_period(world, production)
-    elif not any(files) and all(machine.settings.get("bootstrap") for machine in production.machines):
-        await production.until_healthy()
-
-
-async def _restore(world: World, backup: Path, lost: list[Machine], known_addresses: frozenset[str]) -> None:
-    """All nodes are stopped. The machines in `lost` need a replacement, and the backup lists `known_addresses`."""
-    production = world.production
-    has_new_addresses = bool(lost) and not world.on_pods and world.chance(0.6, "the replacements have new addresses")
-    if has_new_addresses:
-        for old in lost:
-            production.machines.remove(old)
-            production.prepare(old.number, old.settings)
-    for machine in production.machines:
-        machine.move_data_aside()
-        machine.settings["bootstrap-from"] = backup if world.on_pods else Path(shutil.copy(backup, machine.directory / "restore.backup"))
+    if world.on_pods or not world.chance(0.6, "the replacements have new addresses"):
+        return lost, []
+    production.machines = [machine for machine in production.machines if machine not in lost]
+    replacements = [production.prepare(old.number, old.settings) for old in lost]
     production.configure()
-    for machine in world.draw.sample(production.machines, len(production.machines)):
+    return replacements, lost
+
+
+async def _boot_empty(world: World, machines: list[Machine]) -> None:
+    for machine in world.draw.sample(machines, len(machines)):
+        machine.move_data_aside()
         await machine.boot()
+
+
+async def _restore(world: World, backup: Path | None, returning: list[Machine]) -> None:
+    """All nodes are running and empty. The machines in `returning` still have the lost cluster's data."""
+    production = world.production
+    keeps_admin = bool(backup and world.credentials) and world.chance(0.5, "the admin is kept")
+    flags: list[Word] = ["--keep-admin", ADMIN] if keeps_admin else [] if backup else ["--without-backup"]
+    await init_cluster(world, production, *flags, backup=backup)
     await _until_in_grace_period(world, production)
+    if world.credentials and not backup:
+        await world.grant_team()
 
     if world.chance(0.25, "the holders keep running"):
         await production.output("cluster", "shorten-grace-period", f"{TTL_S}s")
@@ -91,21 +99,33 @@ async def _restore(world: World, backup: Path, lost: list[Machine], known_addres
             await holder.kill()
         await production.output("cluster", "shorten-grace-period", "0s")
     await production.until_healthy()
-    await _require_restored(world, production, is_rehearsal=False)
+    if backup:
+        await _require_restored(world, production, is_rehearsal=False)
+    await _check_admin(world, keeps_admin)
     await world.back_up()
     await world.start_holders()
 
-    returning = [old for old in lost if has_new_addresses and old.ip in known_addresses]
     if returning and world.chance(0.7, "a lost node returns"):
         old = world.draw.choice(returning)
         await old.boot(must_run=False)
         await old.until_rejected()
-    if not world.chance(0.4, "bootstrap-from stays set"):
-        for machine in production.machines:
-            del machine.settings["bootstrap-from"]
-        production.configure()
-        if world.on_pods:
-            await restart(world)
+
+
+async def _check_admin(world: World, is_kept: bool) -> None:
+    """The admin's old token must work only if it was kept. Otherwise, the admin gets a new one."""
+    if not world.credentials:
+        return
+    credentials: list[Word] = ["--tls-ca", world.credentials.ca, "--token-file", world.admin_token]
+    result = await world.site.run("limits", "get", "--endpoints", str(world.production.machines[0].grpc), *credentials)
+    is_rejected = "unknown or was revoked" in result.errors
+    require(result.code == 0 if is_kept else is_rejected, f"after the restore, the admin's token has {result}")
+    if not is_kept:
+        await world.grant_admin()
+
+
+async def _require_no_grant(world: World, installation: Installation) -> None:
+    early = await installation.run("acquire", world.holders[0].name, "--try", "--timeout=1s")
+    require(early.code != 0, f"the {installation.role} cluster granted a lock that an old holder may still use")
 
 
 async def _until_in_grace_period(world: World, installation: Installation) -> None:
@@ -121,8 +141,7 @@ async def _until_in_grace_period(world: World, installation: Installation) -> No
         await until(f"the {installation.role} cluster lists all nodes, and is in its grace period", is_reported, 0.3)
     except Hang as hang:
         raise Failure(f"{hang}: {seen}") from None
-    early = await installation.run("acquire", world.holders[0].name, "--try", "--timeout=1s")
-    require(early.code != 0, f"the {installation.role} cluster granted a lock in its grace period")
+    await _require_no_grant(world, installation)
 
 
 async def _require_restored(world: World, installation: Installation, is_rehearsal: bool) -> None:
@@ -133,14 +152,22 @@ async def _require_restored(world: World, installation: Installation, is_rehears
     require(("this cluster is a rehearsal" in status.errors) == is_rehearsal, f"`cluster status` of {installation.role} has {status}")
 
 
-def _prepare_rehearsal(world: World, key: str) -> Installation:
+def _prepare_second(world: World) -> Installation:
     """The machines get production's secret, and a network that reaches it."""
-    rehearsal = Installation(world.site, "second", world.production.secret)
-    settings = {name: True for name in ("bootstrap", "join") if name in world.production.machines[0].settings}
+    second = Installation(world.site, "second", world.production.secret)
     for number in range(1, world.draw.choice([1, 3]) + 1):
-        rehearsal.prepare(number, {**settings, key: world.backup.file})
+        second.prepare(number, {"join": True} if world.on_pods else {})
+    second.configure()
+    return second
+
+
+async def _start_rehearsal(world: World, rehearsal: Installation) -> None:
+    """Nodes on loopback rehearse without `cluster init`. tests/scripts/deploy/production has nodes that need it."""
+    for machine in rehearsal.machines:
+        machine.settings["rehearse-from"] = world.backup.file
     rehearsal.configure()
-    return rehearsal
+    for machine in rehearsal.machines:
+        await machine.boot()
 
 
 async def _finish_rehearsal(world: World, rehearsal: Installation) -> None:
@@ -160,54 +187,37 @@ async def _finish_rehearsal(world: World, rehearsal: Installation) -> None:
         await rehearsal.until_healthy()
         await _require_restored(world, rehearsal, is_rehearsal=True)
     await world.verify()
+    for machine in rehearsal.machines:
+        await machine.shut_down()
 
 
 async def rehearse(world: World) -> None:
-    rehearsal = _prepare_rehearsal(world, "rehearse-from")
-    for machine in rehearsal.machines:
-        await machine.boot()
+    rehearsal = _prepare_second(world)
+    await _start_rehearsal(world, rehearsal)
     if world.chance(0.5, "production is unreachable for a while"):
         await world.until_renewed()
         await world.production.freeze(FREEZE_S)
     await _finish_rehearsal(world, rehearsal)
-    for machine in rehearsal.machines:
-        await machine.shut_down()
 
 
 async def rehearse_wrongly(world: World) -> None:
-    """An operator uses the setting of a real restore while production is running."""
+    """An operator tries a real restore while production is running. The nodes must not carry it out later."""
     production = world.production
     if world.backup.addresses.isdisjoint(machine.ip for machine in production.machines):
         # A restore can find production only at the addresses in the backup.
         await world.back_up()
-    rehearsal = _prepare_rehearsal(world, "bootstrap-from")
-    first = rehearsal.machines[0]
-    for machine in rehearsal.machines:
-        await machine.boot()
-
-    async def names_production() -> bool:
-        require((await first.metrics()).get("leasehold_is_leader") != "1", "a restore formed a cluster beside production")
-        reason = await first.readiness()
-        return any(str(machine.peer) in reason for machine in production.machines)
-
-    await until(f"/readyz of {first.name} names a node of production", names_production, 0.1)
-    restarts = world.chance(0.5, "the restoring node restarts while production is unreachable")
+    second = _prepare_second(world)
+    await _boot_empty(world, second.machines)
+    await require_restore_rejected(world, second, world.draw.choice(second.machines))
+    restarts = world.chance(0.5, "the first node restarts while production is unreachable")
     if restarts:
-        await first.shut_down()
+        await second.machines[0].shut_down()
     await world.until_renewed()
-    await asyncio.gather(production.freeze(FREEZE_S), *([first.boot()] if restarts else []))
+    await asyncio.gather(production.freeze(FREEZE_S), *([second.machines[0].boot()] if restarts else []))
     await world.verify()
-    await until(f"/readyz of {first.name} still names a node of production", names_production, 0.1)
-    require("was seen serving" in await first.readiness(), f"{first.name} reports: {await first.readiness()}")
-    for machine in rehearsal.machines:
+    await until_waiting(second)
+    for machine in second.machines:
         await machine.shut_down()
-    if world.chance(0.5, "the operator corrects the setting"):
-        for machine in rehearsal.machines:
-            machine.move_data_aside()
-            machine.settings["rehearse-from"] = machine.settings.pop("bootstrap-from")
-        rehearsal.configure()
-        for machine in rehearsal.machines:
-            await machine.boot()
-        await _finish_rehearsal(world, rehearsal)
-        for machine in rehearsal.machines:
-            await machine.shut_down()
+    if world.chance(0.5, "the operator rehearses instead"):
+        await _start_rehearsal(world, second)
+        await _finish_rehearsal(world, second)

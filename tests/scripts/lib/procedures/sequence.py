@@ -15,6 +15,7 @@ from typing import Iterator, Sequence
 from launcher.processes import CommandError, Hang
 
 from .catalog import PROCEDURES
+from .init import init_cluster
 from .installation import Failure, Site
 from .world import World
 
@@ -37,7 +38,9 @@ def _draw_names(world: World) -> Iterator[str]:
 
 
 async def _follow(world: World, names: Sequence[str], done: list[str]) -> None:
-    await world.set_up()
+    await world.install()
+    await init_cluster(world, world.production)
+    await world.start_serving()
     for name in names or _draw_names(world):
         done.append(name)
         world.site.note(f"{name} (docs/{PROCEDURES[name].section(world.on_pods)})")
@@ -75,7 +78,6 @@ async def run_sequence(binary: Path, seed: int, names: Sequence[str]) -> bool:
         site = Site(binary, directory, cleanup)
         site.note(title)
         try:
-            site.has_restore_keys = "--rehearse-from" in await site.output("serve", "--help")
             await _follow_and_watch(World(site, draw, on_pods, has_secret), names, done)
         except Exception as error:
             problem = str(error) if isinstance(error, (Failure, Hang, CommandError)) else traceback.format_exc()

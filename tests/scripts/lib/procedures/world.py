@@ -14,6 +14,9 @@ from launcher.processes import output, until
 from .holders import TTL_S, Credentials, Holder, client_variables, create_holders
 from .installation import Installation, Machine, Site, replace_file, require
 
+# A principal with the role admin, if the cluster has a secret.
+ADMIN = "alice"
+
 
 class Backup(NamedTuple):
     file: Path
@@ -28,6 +31,7 @@ class World:
         self.site, self.draw, self.on_pods = site, draw, on_pods
         self.production = Installation(site, "production", site.directory / "secret" if has_secret else None)
         self.credentials = Credentials(site.directory / "ca.pem", site.directory / "token") if has_secret else None
+        self.admin_token = site.directory / "admin.token"
         self.holders = create_holders(site)
         # The holders that must not lose their locks now.
         self.protected: set[Holder] = set()
@@ -42,25 +46,34 @@ class World:
             self.site.note(f"  variant: {variant}")
         return applies
 
-    async def set_up(self) -> None:
+    async def install(self) -> None:
+        """Starts three empty nodes. Without `bootstrap`, they wait for `cluster init` even on loopback."""
         production = self.production
         if production.secret:
             replace_file(production.secret, await self.site.output("secret"))
             await self.print_ca()
         for number in (1, 2, 3):
-            machine = production.prepare(number, {"bootstrap": True, "join": True} if self.on_pods else {"bootstrap": True})
+            machine = production.prepare(number, {"join": True} if self.on_pods else {})
             if self.on_pods:
                 replace_file(machine.size_file, "3")
         production.configure()
         for machine in production.machines:
             await machine.boot()
-        for machine in production.machines:
-            await machine.until_ready()
-        await production.until_healthy()
+
+    async def start_serving(self) -> None:
+        await self.production.until_healthy()
         if self.credentials:
-            replace_file(self.credentials.token, await production.output("access", "grant", "team", "--namespace", "default"))
+            await self.grant_team()
+            await self.grant_admin()
         await self.back_up()
         await self.start_holders()
+
+    async def grant_team(self) -> None:
+        assert self.credentials
+        replace_file(self.credentials.token, await self.production.output("access", "grant", "team", "--namespace", "default"))
+
+    async def grant_admin(self) -> None:
+        replace_file(self.admin_token, await self.production.output("access", "grant", ADMIN, "--role", "admin", "--namespace", "*"))
 
     async def print_ca(self) -> None:
         assert self.credentials and self.production.secret
