@@ -1,4 +1,10 @@
-# A three-node Leasehold cluster: kubectl apply --filename leasehold.yaml
+# A three-node Leasehold cluster with TLS and access tokens:
+#
+#   leasehold secret > secret
+#   kubectl -n locks create secret generic leasehold-secret --from-file=secret
+#   kubectl apply --filename leasehold.yaml
+#   kubectl -n locks exec leasehold-0 -- leasehold cluster init --timeout 3m     (only if it has never served)
+#
 # Clients connect to leasehold.locks: port 7400 for gRPC, 7402 for HTTP and the console, and 7403 for Redis.
 #
 # Change the image and the disk size before you apply it. For another namespace, replace `locks` everywhere, also in
@@ -160,7 +166,6 @@ spec:
         # leasehold-0 is node 1.
         - --node-id=hostname
         - --peers=$(PEERS)
-        - --bootstrap
         # For nodes that you add later.
         - --join
         - --data-dir=/var/lib/leasehold
@@ -177,6 +182,8 @@ spec:
         - name: PEERS
           valueFrom: {configMapKeyRef: {name: leasehold-members, key: peers}}
         - {name: LEASEHOLD_CLUSTER_SIZE_FILE, value: /etc/leasehold/members/size}
+        # Also read by `leasehold` when it runs in this container.
+        - {name: LEASEHOLD_SECRET_FILE, value: /etc/leasehold/cluster/secret}
         ports:
         - {name: grpc, containerPort: 7400}
         - {name: peer, containerPort: 7401}
@@ -202,9 +209,16 @@ spec:
         volumeMounts:
         - {name: data, mountPath: /var/lib/leasehold}
         - {name: members, mountPath: /etc/leasehold/members, readOnly: true}
+        - {name: secret, mountPath: /etc/leasehold/cluster, readOnly: true}
       volumes:
       - name: members
         configMap: {name: leasehold-members}
+      - name: secret
+        secret:
+          secretName: leasehold-secret
+          defaultMode: 0440
+          items:
+          - {key: secret, path: secret}
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:

@@ -26,14 +26,16 @@ persistence:
   size: 8Gi
 
 # Enables TLS on all ports. Set the output of `leasehold secret`, or the name of a Secret that contains it.
+# The chart needs this, your own certificates (docs/reference/operations.md), or `insecure`.
 secret:
   value: ""
   existingSecret: ""
   existingSecretKey: secret
-# A new cluster requires access tokens from the start, also if it forms because all volumes were lost. Needs TLS.
-# It still admits the secret, and the Redis passwords and Dapr tokens in `config`.
-# This does not change an existing cluster: run `leasehold access require on` for that.
-requireTokens: false
+# Runs without TLS. Anyone who reaches a pod can then release any lock, read a backup and remove nodes.
+insecure: false
+# A new cluster with TLS requires access tokens. It also admits the secret, and the passwords and Dapr tokens in `config`.
+# An existing or restored cluster keeps its setting: change that with `leasehold access require`.
+requireTokens: true
 # Plaintext connections when a secret is set: `allow` or `deny`. Default: see docs/reference/settings.md.
 plaintext: ""
 # Load balancer names and addresses to include in the certificate.
@@ -53,6 +55,7 @@ sentinelPort: 0
 
 # Additional settings, as in deploy/leasehold.toml: tuning, Redis passwords, Dapr. Stored in a Secret.
 # Without Dapr settings here, in extraArgs or in extraEnv, there is one Dapr store, named lockstore.
+# To serve SDKs that send no app id, add LEASEHOLD_DAPR_APP_ID to extraEnv.
 config: ""
 extraArgs: []
 # The nodes and the backup job get these three. Use them for your own certificates, and for password files.
@@ -64,18 +67,17 @@ extraVolumeMounts: []
 backup:
   enabled: false
   schedule: "17 3 * * *"
-  # The volume claim for the files. To restore from it, all pods mount it, so it needs the access mode ReadWriteMany.
-  # Do not give it the `app` label of the pods: a restore deletes the claims with that label.
+  # The volume claim for the files. Do not give it the `app` label of the pods: a restore deletes those claims.
   existingClaim: ""
 
-# Restores the cluster from a backup if all volumes are empty. This does not change an existing cluster.
+# Only for a rehearsal. A real restore needs no value: run `leasehold cluster init --from`, as in docs/kubernetes.md.
 restore:
-  # The name of a file in backup.existingClaim, or of a key in restore.existingSecret.
-  file: ""
-  existingSecret: ""
-  # Restores a copy that never contacts or replaces the original cluster. Install it in another namespace.
+  # Makes `leasehold cluster init` form a copy that never contacts the original cluster. Install it in another namespace.
   # It cannot be combined with backup.enabled, service.annotations, or a service.type other than ClusterIP.
   rehearsal: false
+  # The backup to rehearse: a key in restore.existingSecret, or the name of a file in backup.existingClaim.
+  file: ""
+  existingSecret: ""
 
 service:
   type: ClusterIP
@@ -112,12 +114,16 @@ podAnnotations: {}
 podLabels: {}
 
 metrics:
-  # Export calls by principal. Their names become visible in /metrics, which needs no token.
+  # Export calls by principal. Their names become visible in /metrics.
   principals: false
   # This and prometheusRule need the Prometheus Operator.
   serviceMonitor:
     enabled: false
     interval: 15s
+    # A Secret with the keys `token` and `ca.pem`. If the cluster requires tokens, Prometheus needs one to get the names
+    # of locks and namespaces instead of opaque labels: `leasehold access grant prometheus --role read --namespace '*'`.
+    # docs/reference/operations.md has all commands.
+    existingSecret: ""
     # Labels that your Prometheus uses to select it.
     labels: {}
   # The alert rules in deploy/monitoring/alerts.yaml.

@@ -6,7 +6,7 @@ fullnameOverride: shop-locks
 persistence: {storageClass: fast, size: 20Gi}
 # tests/scripts/check/chart replaces it by a real one.
 secret: {value: a secret}
-requireTokens: true
+requireTokens: false
 plaintext: allow
 tlsNames: [locks.example.org, 10.0.0.9]
 console: {password: not a secret, origins: ["https://ops.example.org"]}
@@ -23,7 +23,6 @@ extraEnv: [{name: LEASEHOLD_LOG, value: "warn,audit=info"}]
 extraVolumes: [{name: passwords, secret: {secretName: passwords}}]
 extraVolumeMounts: [{name: passwords, mountPath: /passwords, readOnly: true}]
 backup: {enabled: true, schedule: "0 * * * *", existingClaim: backups}
-restore: {file: old.backup}
 service: {type: LoadBalancer, annotations: {example.org/internal: "true"}}
 networkPolicy: {from: [{namespaceSelector: {matchLabels: {team: shop}}}]}
 podDisruptionBudget: {maxUnavailable: 2}
@@ -38,5 +37,5 @@ podAnnotations: {example.org/team: shop}
 podLabels: {team: shop}
 metrics:
   principals: true
-  serviceMonitor: {enabled: true, labels: {release: prometheus}}
+  serviceMonitor: {enabled: true, existingSecret: prometheus, labels: {release: prometheus}}
   prometheusRule: {enabled: true, labels: {release: prometheus}}

@@ -30,6 +30,35 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 {{- if or .Values.config (and .Values.secret.value (not .Values.secret.existingSecret)) (and .Values.console.password (not .Values.console.existingSecret)) }}true{{ end }}
 {{- end }}
 
+{{/*
+The settings in `config`, `extraArgs` and `extraEnv`, one KEY=VALUE per line. All have the spelling of a flag, without
+its dashes. A comment in `config` keeps its #, so a pattern that is anchored at the start of a line skips it.
+*/}}
+{{- define "leasehold.own-settings" -}}
+{{ regexReplaceAll `[ \t"']` (.Values.config | default "") "" }}
+{{- range .Values.extraArgs }}
+{{ trimPrefix "--" . }}
+{{- end }}
+{{- range .Values.extraEnv }}
+{{ .name | trimPrefix "LEASEHOLD_" | lower | replace "_" "-" }}={{ .value }}
+{{- end }}
+{{- end }}
+
+{{- define "leasehold.has-tls" -}}
+{{- if or .Values.secret.value .Values.secret.existingSecret (include "leasehold.own-settings" . | regexMatch `(?m)^(secret-file|tls-cert)(=|$)`) }}true{{ end }}
+{{- end }}
+
+{{- define "leasehold.has-own-insecure" -}}
+{{- if include "leasehold.own-settings" . | regexMatch `(?mi)^insecure(=(true|1|yes|on))?(#.*)?\r?$` }}true{{ end }}
+{{- end }}
+
+{{/* A node would reject these values too, but only after a rolling update has replaced a working pod. */}}
+{{- define "leasehold.check-tls" -}}
+{{- if not (or (include "leasehold.has-tls" .) .Values.insecure (include "leasehold.has-own-insecure" .)) }}
+{{- fail "the nodes do not start without TLS: set secret.existingSecret to a Secret with the output of `leasehold secret`, or mount your own certificates (see docs/kubernetes.md). To run without TLS on a trusted network, or to keep an existing cluster as it is, set insecure=true" }}
+{{- end }}
+{{- end }}
+
 {{- define "leasehold.peers" -}}
 {{- range $ordinal := until (int .Values.replicaCount) }}
 {{- if $ordinal }},{{ end }}{{ add1 $ordinal }}={{ include "leasehold.fullname" $ }}-{{ $ordinal }}.{{ include "leasehold.fullname" $ }}-nodes.{{ $.Release.Namespace }}.svc:7401

@@ -27,8 +27,7 @@ spec:
           containers:
           - name: backup
             {{- include "leasehold.container-settings" . | trim | nindent 12 }}
-            # Each job has its own file: nodes that have all lost their data form a new cluster, whose backup must not
-            # replace the one that you need.
+            # Each job has its own file, so the backup of a cluster that was initialized by mistake replaces no other.
             args: [cluster, backup, "--endpoints={{ $own }}.{{ .Release.Namespace }}.svc:7400", --timeout=1m, "--file=/backups/$(JOB).backup"]
             env:
             - name: JOB

@@ -18,6 +18,17 @@ spec:
   endpoints:
   - port: http
     interval: {{ .interval }}
+    {{- with .existingSecret }}
+    {{- if not (include "leasehold.has-tls" $) }}
+    {{- fail "metrics.serviceMonitor.existingSecret needs TLS: set secret.existingSecret, or clear this value" }}
+    {{- end }}
+    scheme: https
+    authorization: {credentials: {name: {{ quote . }}, key: token}}
+    # Prometheus connects to the address of each pod, which is in no certificate.
+    tlsConfig:
+      ca: {secret: {name: {{ quote . }}, key: ca.pem}}
+      serverName: {{ include "leasehold.fullname" $ }}.{{ $.Release.Namespace }}.svc
+    {{- end }}
     # Keeps a lock's namespace in the `namespace` label, which would otherwise be the pod's.
     # `honorLabels` would also rename the `exported_namespace` label of leasehold_limit_use_ratio.
     metricRelabelings:

@@ -6,6 +6,7 @@
 {{- /* `helm upgrade --reuse-values` does not apply the defaults of values that are newer than the release. */}}
 {{- $quorum_wait := ternary .Values.quorumWaitSeconds 3600 (hasKey .Values "quorumWaitSeconds") | int }}
 {{- $restore := .Values.restore | default dict }}
+{{- include "leasehold.check-tls" . }}
 {{- if $restore.rehearsal }}{{ include "leasehold.check-rehearsal" . }}{{ end }}
 apiVersion: apps/v1
 kind: StatefulSet
@@ -79,14 +80,15 @@ spec:
         # {{ $own }}-0 is node 1.
         - --node-id=hostname
         - --peers=$(PEERS)
-        - --bootstrap
-        {{- if .Values.requireTokens }}
-        - --bootstrap-require-tokens
+        {{- if and .Values.insecure (not (include "leasehold.has-own-insecure" .)) }}
+        - --insecure
         {{- end }}
-        {{- if $restore.file }}
-        - {{ printf "--%s=/backups/%s" ($restore.rehearsal | default false | ternary "rehearse-from" "bootstrap-from") $restore.file | quote }}
-        {{- else if $restore.existingSecret }}
-        {{- fail "restore.existingSecret needs restore.file: the key of the backup in that Secret. After a restore, clear both" }}
+        {{- /* With TLS, true is the node's default. Without TLS, the node would reject it. */}}
+        {{- if and (eq (toString .Values.requireTokens) "false") (not (include "leasehold.own-settings" . | regexMatch "(?m)^bootstrap-require-tokens")) }}
+        - --bootstrap-require-tokens=false
+        {{- end }}
+        {{- if $restore.rehearsal }}
+        - {{ printf "--rehearse-from=/backups/%s" $restore.file | quote }}
         {{- end }}
         # For nodes that you add later.
         - --join
@@ -173,7 +175,7 @@ spec:
         {{- if .Values.config }}
         - {name: config, mountPath: /etc/leasehold/leasehold.toml, subPath: leasehold.toml, readOnly: true}
         {{- end }}
-        {{- if $restore.file }}
+        {{- if $restore.rehearsal }}
         - {name: backups, mountPath: /backups, readOnly: true}
         {{- end }}
         {{- with include "leasehold.shared-mounts" . | trim }}
@@ -188,10 +190,10 @@ spec:
           secretName: {{ $own }}
           defaultMode: 0440
       {{- end }}
-      {{- if $restore.file }}
+      {{- if $restore.rehearsal }}
       - name: backups
         {{- if $restore.existingSecret }}
-        # Optional, so that the pods of the restored cluster also start after the Secret is deleted.
+        # Optional, so that the pods of the rehearsal also start after the Secret is deleted.
         secret: {secretName: {{ $restore.existingSecret }}, defaultMode: 0440, optional: true}
         {{- else }}
         {{- $claim := required "restore.file needs the place of that file: set backup.existingClaim or restore.existingSecret" (.Values.backup | default dict).existingClaim }}
