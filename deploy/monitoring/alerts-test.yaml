@@ -31,6 +31,54 @@ tests:
         alertname: LeaseholdNoLeader
         exp_alerts:
           - {exp_labels: {severity: page, cluster: c}, exp_annotations: *no_leader}
+  - name: all nodes come back empty, and are initialized five minutes later
+    interval: 1m
+    input_series:
+      - {series: 'up{job="leasehold",cluster="c",instance="1"}', values: '1x20'}
+      - {series: 'leasehold_awaiting_init{cluster="c",instance="1"}', values: '0x1 1x4 0x13'}
+      - {series: 'leasehold_has_leader{cluster="c",instance="1"}', values: '1x1 0x4 1x13'}
+      - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x20'}
+      - {series: 'leasehold_awaiting_init{cluster="c",instance="2"}', values: '0x1 1x4 0x13'}
+      - {series: 'leasehold_has_leader{cluster="c",instance="2"}', values: '1x1 0x4 1x13'}
+      - {series: 'up{job="leasehold",cluster="other",instance="1"}', values: '1x20'}
+      - {series: 'leasehold_awaiting_init{cluster="other",instance="1"}', values: '0x20'}
+      - {series: 'leasehold_has_leader{cluster="other",instance="1"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: LeaseholdAwaitingInit}
+      - eval_time: 2m30s
+        alertname: LeaseholdAwaitingInit
+        exp_alerts:
+          - exp_labels: {severity: page, cluster: c}
+            exp_annotations:
+              summary: "The nodes of c are empty: they grant no locks until they are initialized"
+              action: "Replace a lost cluster with `leasehold cluster init --from BACKUP`. Use plain `init` only if it has never served."
+              runbook: docs/runbook.md#all-data-is-lost
+      - {eval_time: 6m, alertname: LeaseholdNoLeader}
+      - {eval_time: 7m, alertname: LeaseholdAwaitingInit}
+  - name: one node is empty, and another that may have the data is down
+    interval: 1m
+    input_series:
+      - {series: 'up{job="leasehold",cluster="c",instance="1"}', values: '1x20'}
+      - {series: 'leasehold_awaiting_init{cluster="c",instance="1"}', values: '1x20'}
+      - {series: 'leasehold_has_leader{cluster="c",instance="1"}', values: '0x20'}
+      - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 2m
+        exp_samples:
+          - {labels: '{alertname="LeaseholdAwaitingInit"}', value: 1}
+          - {labels: '{alertname="LeaseholdNoLeader"}', value: 1}
+  - name: an empty node cannot reach its working cluster
+    interval: 1m
+    input_series:
+      - {series: 'up{job="leasehold",cluster="c",instance="1"}', values: '1x20'}
+      - {series: 'leasehold_awaiting_init{cluster="c",instance="1"}', values: '1x20'}
+      - {series: 'leasehold_has_leader{cluster="c",instance="1"}', values: '0x20'}
+      - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x20'}
+      - {series: 'leasehold_awaiting_init{cluster="c",instance="2"}', values: '0x20'}
+      - {series: 'leasehold_has_leader{cluster="c",instance="2"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: LeaseholdAwaitingInit}
   - name: all pods of one cluster disappear, and those of another restart
     interval: 1m
     input_series:

@@ -6,14 +6,25 @@ groups:
   - name: leasehold
     rules:
       - alert: LeaseholdNoLeader
-        # If no node responds, has_leader is absent.
-        expr: (max by (cluster) (leasehold_has_leader) or max by (cluster) (up{job="leasehold"})) == 0
+        # If no node responds, has_leader is absent. If all nodes are empty, only the next alert fires.
+        expr: |
+          (max by (cluster) (leasehold_has_leader) or max by (cluster) (up{job="leasehold"})) == 0
+            unless sum by (cluster) (leasehold_awaiting_init) == count by (cluster) (up{job="leasehold"})
         for: 30s
         labels: {severity: page}
         annotations:
           summary: "{{ $labels.cluster }} has no leader: locks cannot be acquired, renewed or released"
           action: "Start the nodes that are down: `leasehold cluster status` lists them."
           runbook: docs/runbook.md#loss-of-quorum
+      - alert: LeaseholdAwaitingInit
+        # An empty node that cannot reach its working cluster waits too, but needs no init: LeaseholdNotReady covers it.
+        expr: max by (cluster) (leasehold_awaiting_init) == 1 unless max by (cluster) (leasehold_has_leader) == 1
+        for: 30s
+        labels: {severity: page}
+        annotations:
+          summary: "The nodes of {{ $labels.cluster }} are empty: they grant no locks until they are initialized"
+          action: "Replace a lost cluster with `leasehold cluster init --from BACKUP`. Use plain `init` only if it has never served."
+          runbook: docs/runbook.md#all-data-is-lost
       - alert: LeaseholdAllNodesMissing
         # A pod that is deleted or Pending is no scrape target: its `up` series ends instead of turning 0.
         # The first part finds a cluster that disappeared beside others, the second one an absence of any length.
