@@ -11,9 +11,25 @@ from pages import operator_files, pages
 
 # The package does not own the config file: dpkg would ask which one to keep whenever this example changes.
 EXAMPLE_CONFIG = "usr/share/leasehold/leasehold.toml"
-# The service is not started: the operator must first configure the peers.
-AFTER_INSTALLING = f"""#!/bin/sh
+# A first installation does not start the service: the operator must first configure the peers.
+#
+# An upgrade restarts a running node only if the new binary accepts its settings. Otherwise the script fails, so that an
+# automated rollout stops at this machine, and dpkg runs the script again after the settings are corrected.
+AFTER_INSTALLING = rf"""#!/bin/bash
 set -e
+
+# Checks the settings of process $1, as the service user. A drop-in may have changed the unit's flags and variables, so
+# they come from that process, and none comes from the caller.
+check_settings() (
+  user=$(systemctl show --property=User --value leasehold.service)
+  mapfile -d '' -s 1 arguments <"/proc/$1/cmdline" && mapfile -d '' variables <"/proc/$1/environ" || exit
+  unset "${{!LEASEHOLD_@}}"
+  for variable in "${{variables[@]}}"; do
+    if [[ $variable = LEASEHOLD_* ]]; then export "$variable"; fi
+  done
+  setpriv --reuid "${{user:=root}}" --regid "$(id -g "$user")" --init-groups /usr/bin/leasehold "${{arguments[@]}}" --check >/dev/null
+)
+
 if [ "$1" = configure ]; then
   if ! getent passwd leasehold >/dev/null; then
     useradd --system --user-group --no-create-home --home-dir /var/lib/leasehold --shell /usr/sbin/nologin leasehold
@@ -23,10 +39,16 @@ if [ "$1" = configure ]; then
   fi
   if [ -d /run/systemd/system ]; then
     systemctl daemon-reload
+    pid=$(systemctl show --property=MainPID --value leasehold.service)
+    if [ "$pid" != 0 ] && ! check_settings "$pid"; then
+      echo "leasehold: the node keeps running the old version, because the new one rejects its settings, and would not start" >&2
+      echo "leasehold: correct them, then run: dpkg --configure leasehold (after a change to the unit, first restart the node)" >&2
+      exit 1
+    fi
     systemctl try-restart leasehold.service
   fi
   if [ -z "$2" ]; then
-    echo "leasehold: name the nodes in /etc/leasehold/leasehold.toml, then: systemctl enable --now leasehold"
+    echo "leasehold: set the nodes and the secret in /etc/leasehold/leasehold.toml, then: systemctl enable --now leasehold"
   fi
 fi
 """
