@@ -21,12 +21,14 @@ x-node: &node
   - serve
   - --node-id=hostname
   - --peers=1=leasehold-0:7401,2=leasehold-1:7401,3=leasehold-2:7401
-  - --bootstrap
+  # The ports are published on 127.0.0.1 only.
+  - --insecure
   - --listen=0.0.0.0:7400
   - --peer-listen=0.0.0.0:7401
   - --http-listen=0.0.0.0:7402
   - --redis-listen=0.0.0.0:7403
   - --dapr-store=lockstore
+  - --dapr-app-id=default
   restart: unless-stopped
   stop_grace_period: 20s
 
@@ -47,5 +49,12 @@ services:
     hostname: leasehold-2
     volumes: ["data-2:/var/lib/leasehold"]
     ports: ["127.0.0.1:7420:7400", "127.0.0.1:7422:7402", "127.0.0.1:7423:7403"]
+  # Forms the cluster, and exits. It changes nothing if the cluster exists.
+  # Do not copy this to production: there, emptied nodes must wait for a restore, or they grant locks that are still held.
+  init:
+    image: leasehold:0.6.0
+    pull_policy: never
+    command: [cluster, init, "--endpoints=leasehold-0:7400", --timeout=2m]
+    depends_on: [leasehold-0, leasehold-1, leasehold-2]
 
 volumes: {data-0: {}, data-1: {}, data-2: {}}

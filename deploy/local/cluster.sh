@@ -163,7 +163,11 @@ start_node() {
         --http-listen "127.0.0.1:$(http_port "$1")" --redis-listen "127.0.0.1:$(redis_port "$1")" \
         --peers "$(peers)" --bootstrap
     # A config file may define its own stores.
-    [ -n "${LEASEHOLD_CONFIG:-}${LEASEHOLD_DAPR_STORE:-}" ] || set -- "$@" --dapr-store lockstore
+    if [ -z "${LEASEHOLD_CONFIG:-}${LEASEHOLD_DAPR_STORE:-}" ]; then
+        set -- "$@" --dapr-store lockstore
+        # A variable, because LEASEHOLD_BIN may be an older build, which would reject the flag.
+        local -x LEASEHOLD_DAPR_APP_ID=${LEASEHOLD_DAPR_APP_ID:-default}
+    fi
     local node=$1
     shift
     if binary_has_faults; then
