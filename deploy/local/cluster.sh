@@ -168,6 +168,10 @@ start_node() {
         # A variable, because LEASEHOLD_BIN may be an older build, which would reject the flag.
         local -x LEASEHOLD_DAPR_APP_ID=${LEASEHOLD_DAPR_APP_ID:-default}
     fi
+    # The variables that `up` prints have no token, so a secret only encrypts the cluster, unless a setting requires tokens.
+    if ! grep -qs '^ *bootstrap-require-tokens' "${LEASEHOLD_CONFIG:-/dev/null}"; then
+        local -x LEASEHOLD_BOOTSTRAP_REQUIRE_TOKENS=${LEASEHOLD_BOOTSTRAP_REQUIRE_TOKENS:-false}
+    fi
     local node=$1
     shift
     if binary_has_faults; then

@@ -99,6 +99,8 @@ class Cluster:
                             f"--data-dir=node-{node}",
                             f"--peers={peers}",
                             "--bootstrap",
+                            # The HTTP and Redis workloads send no token.
+                            "--bootstrap-require-tokens=false",
                             *listeners,
                         ],
                         cwd=self.directory,
