@@ -41,6 +41,7 @@ mod pty;
 mod redis;
 mod redis_copy;
 mod redis_move;
+mod released;
 mod serve;
 mod settings;
 mod setup;

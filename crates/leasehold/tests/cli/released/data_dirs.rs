@@ -1,0 +1,103 @@
+//! Starts this build on the data directories of a release, and takes them through an upgrade.
+
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_SETTINGS};
+use serde_json::{Value, json};
+
+use super::archive::{Archive, Nodes};
+use super::recorded::{assert_matches, assert_same_sections, parse_backup};
+use crate::support::{assert_fails, run};
+
+/// Returns the command that printed a file, and the JSON pointer of the part to compare.
+fn command_of(file: &str) -> (&'static [&'static str], &'static str) {
+    match file {
+        "three-ls.json" => (&["ls"], ""),
+        "three-ls-team-b.json" => (&["ls", "--namespace", "team-b"], ""),
+        "three-sessions.json" => (&["session", "ls"], ""),
+        "three-bulk-5.json" => (&["get", "bulk-5"], ""),
+        "three-reserved.json" => (&["get", "reserved"], ""),
+        "three-limits-team-b.json" => (&["limits", "get", "team-b"], ""),
+        "three-tracked.json" => (&["tracked"], ""),
+        "three-history-churn.json" => (&["history", "churn", "--limit", "50"], "/entries"),
+        "three-history-failing.json" => (&["history", "failing"], "/entries"),
+        "three-status.json" => (&["cluster", "status"], "/cluster_id"),
+        "secured-ls.json" => (&["ls", "--namespace", "billing-eu"], ""),
+        "secured-access.json" => (&["access", "ls"], ""),
+        "secured-tracked.json" => (&["tracked", "--namespace", "billing-eu"], ""),
+        _ => panic!("no command is known for {file}"),
+    }
+}
+
+fn assert_recorded_outputs(archive: &Archive, nodes: &Nodes, id: u64, cluster: &str) {
+    // The response to the hold came from the HTTP API. `ls` shows the same grant.
+    let is_output = |file: &String| file.ends_with(".json") && file != "three-hold.json";
+    let files: Vec<String> = archive.names(&format!("{cluster}-")).into_iter().filter(is_output).collect();
+    assert!(files.contains(&format!("{cluster}-ls.json")), "{files:?}");
+    for file in files {
+        let (arguments, part) = command_of(&file);
+        let actual = nodes.run_at(id, &[arguments, &["-o", "json"]].concat()).expect_success().json();
+        let mut recorded: Value = serde_json::from_str(&archive.read(&file)).unwrap();
+        if let Some(Value::Array(history)) = recorded.get_mut("entries") {
+            // A tracked lock stores its newest 50 grants. The release had the older ones only in memory.
+            history.truncate(50);
+        }
+        assert_matches(actual.pointer(part).unwrap(), recorded.pointer(part).unwrap(), &format!("node {id}: {file}"));
+    }
+}
+
+/// Runs `check` on every node: at the release's format level, and again after `raise-level` and a crash of all nodes.
+fn check_through_upgrade(archive: &Archive, cluster: &str, check: impl Fn(&Nodes, u64)) -> Nodes {
+    let check_all_nodes = |nodes: &Nodes, level: u32| {
+        for id in 1..=3 {
+            assert_recorded_outputs(archive, nodes, id, cluster);
+            check(nodes, id);
+            assert_eq!(nodes.run_at(id, &["cluster", "status", "-o", "json"]).json()["level"], level);
+        }
+    };
+    let mut nodes = archive.start_cluster(cluster);
+    check_all_nodes(&nodes, archive.level);
+    nodes.run_at(1, &["cluster", "raise-level"]).expect_success();
+    nodes.local.kill_all();
+    nodes.start();
+    check_all_nodes(&nodes, LEVEL_MAX);
+    nodes
+}
+
+pub(super) fn locks_and_limits_are_kept(archive: &Archive) {
+    let nodes = check_through_upgrade(archive, "three", |nodes, id| {
+        if archive.path("three.backup").exists() {
+            let actual = parse_backup(&nodes.run_at(id, &["cluster", "backup"]).expect_success().stdout);
+            let sections = ["cluster", "limits", "namespaces", "settings", "redis-moves"];
+            assert_same_sections(&actual, &parse_backup(&archive.read("three.backup")), &sections);
+        }
+    });
+    let locks: Vec<Value> = serde_json::from_str(&archive.read("three-ls.json")).unwrap();
+    let token_of = |grant: &Value| grant["token"].as_str().unwrap().parse::<u64>().unwrap();
+    let highest = locks.iter().flat_map(|lock| lock["holders"].as_array().unwrap()).map(token_of).max().unwrap();
+
+    let held = locks.iter().find(|lock| lock["name"] == "bulk-10").unwrap();
+    let try_lock = || nodes.run_at(1, &["acquire", "bulk-10", "--try", "-o", "json"]);
+    assert_eq!(try_lock().code, 75, "the lock is still held");
+    nodes.run_at(1, &["release", "bulk-10", &token_of(&held["holders"][0]).to_string()]).expect_success();
+    assert!(token_of(&try_lock().expect_success().json()) > highest);
+}
+
+pub(super) fn principals_are_kept(archive: &Archive) {
+    let token_files = archive.names("secured-token-");
+    assert_eq!(token_files.len(), 3);
+    check_through_upgrade(archive, "secured", |nodes, id| {
+        let list = || {
+            let mut command = nodes.command_at(id, &["ls", "--namespace", "billing-eu"]);
+            command.env("LEASEHOLD_TLS_CA", archive.path("secured-ca.pem"));
+            command
+        };
+        assert_fails(run(&mut list()), 65, "requires a token");
+        for file in &token_files {
+            run(list().env("LEASEHOLD_TOKEN_FILE", archive.path(file))).expect_success();
+        }
+        if archive.level >= LEVEL_SETTINGS {
+            let backup = parse_backup(&nodes.run_at(id, &["cluster", "backup"]).expect_success().stdout);
+            let rate_limit = json!({ "kind": "rate-limit", "principal": "use-billing", "per_second": 100 });
+            assert!(backup["settings"].as_array().unwrap().contains(&rate_limit), "{backup}");
+        }
+    });
+}
