@@ -90,7 +90,8 @@ impl Message {
                 let all_attempts = scenario.seeded_bug == Some(SeededBug::CancelsEveryAttempt);
                 let request = request_id((*client, *counter));
                 let attempt = if all_attempts { u32::MAX } else { u32::from(call.attempt) };
-                if scenario.format_level >= LEVEL_RESEND_TRACKING {
+                // `AbandonAcquire` cannot express the seeded bug, because it ignores every other attempt.
+                if scenario.format_level >= LEVEL_RESEND_TRACKING && !all_attempts {
                     Operation::AbandonAcquire(AbandonAcquire { request, attempt })
                 } else {
                     Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: true })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_state_machine::{LEVEL_MAX, Mode};
+use leasehold_state_machine::Mode;
 
 use super::coverage::CoveragePoint::{self, *};
 use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LockIndex, SHARED, Scenario, permits_mode};
@@ -116,15 +116,13 @@ pub fn duplicate_sends(size: ScenarioSize) -> Scenario {
         CancelDequeuedWaiter,
         CancelSuperseded,
     ];
-    Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2))
-        .at_level(LEVEL_MAX)
-        .require_coverage(&points)
+    Scenario::new("repeated sends", 2, resending_clients(size.pick(1, 2), 2)).require_coverage(&points)
 }
 
 /// A client sends its next attempt before the first has a response, and accepts a response on either call.
 #[must_use]
 pub fn hedged_attempts(size: ScenarioSize) -> Scenario {
-    let scenario = Scenario::new("second sends", size.pick(2, 3), resending_clients(2, 1)).at_level(LEVEL_MAX);
+    let scenario = Scenario::new("second sends", size.pick(2, 3), resending_clients(2, 1));
     scenario.require_coverage(&[
         ImmediateGrant,
         GrantAfterWait,
@@ -378,7 +376,7 @@ pub fn min_holds(size: ScenarioSize) -> Scenario {
     let first = client(first.with_attempts(size.pick(1, 2))).allow_close();
     let second = vec![dedicated(LOCK_A, SHARED, 1, 0), dedicated(LOCK_A, EXCLUSIVE, 1, 2)];
     let second = ClientPlan::without_session(second).allow_force_release(LOCK_A);
-    Scenario::new("minimum holds", size.pick(3, 4), vec![first, second]).at_level(LEVEL_MAX).require_coverage(&[
+    Scenario::new("minimum holds", size.pick(3, 4), vec![first, second]).require_coverage(&[
         ReservedAfterRelease,
         ReservedAfterExpiry,
         ReservedAfterClose,
@@ -395,7 +393,7 @@ pub fn slots(size: ScenarioSize) -> Scenario {
     let permit = |wait| dedicated(LOCK_A, permits_mode(1), 1, wait);
     let acquires = [permit(0).with_min_hold(1).allow_release(), permit(size.pick(0, 1)).allow_release(), permit(2)];
     let points = [HeldSlotSkipped, ReservedSlotSkipped, LowerSlotReused, GrantAfterReservation];
-    Scenario::new("slots", size.pick(2, 3), acquires.map(client).into()).at_level(LEVEL_MAX).require_coverage(&points)
+    Scenario::new("slots", size.pick(2, 3), acquires.map(client).into()).require_coverage(&points)
 }
 
 /// A queue that is limited to one waiter.

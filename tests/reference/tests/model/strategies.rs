@@ -40,7 +40,8 @@ fn log_strategy_with(
     grace_period_ms: impl Strategy<Value = Option<u64>>,
     step: impl Strategy<Value = (Sender, Step)>,
 ) -> impl Strategy<Value = LogSpec> {
-    let level = prop_oneof![12 => Just(7u32), 6 => Just(6), 5 => Just(5), 3 => Just(4), 4 => Just(3), 4 => Just(2), 2 => Just(1)];
+    // Half of the logs start where a new cluster does. The rest start at any level that an upgraded cluster can have.
+    let level = prop_oneof![Just(LEVEL_MAX), 1..LEVEL_MAX];
     (
         tight_bounds,
         time_divisor,
