@@ -12,11 +12,11 @@ pub use self::acquire::*;
 pub use self::update_grant::*;
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
-    AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS,
-    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
-    LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
-    LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RedisMove, RedisSender,
-    RequestId, SetRedisMove, Setting, text,
+    AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
+    LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES,
+    LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
+    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime,
+    PatternState, RedisMove, RedisSender, RequestId, SetRedisMove, Setting, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -111,7 +111,8 @@ pub enum Operation {
     /// Ends the grace period started by [`Self::Restore`].
     #[serde(rename = "Open")]
     EndGracePeriod,
-    /// Changes the access control configuration.
+    /// Changes the access control configuration, whatever its version. From [`LEVEL_ACCESS_VERSIONS`] on, nodes use this
+    /// only for what cannot undo a later change: the bootstrap, and the registration of a password.
     ChangeAccess(ChangeAccess),
     /// Acquires the locks of a hold, or renews their lease if they are already held. A hold is an acquire that the
     /// client keeps alive by repeating the same request.
@@ -137,6 +138,9 @@ pub enum Operation {
     /// command of an entry. Unlike [`Self::RaiseCounters`], it keeps the records of released leases, which are retained
     /// by their distance from the lease counter.
     RaiseTokens { minimum: u64 },
+    /// Like [`Self::ChangeAccess`], but takes effect only if `version` is the current
+    /// [`crate::StateMachine::access_version`] (M135).
+    ConditionalChangeAccess { change: ChangeAccess, version: u64 },
 }
 
 impl Operation {
@@ -174,6 +178,7 @@ impl Operation {
             Self::ChangeSetting(_) | Self::SetWallClock { .. } => LEVEL_SETTINGS,
             Self::SetRedisMove(change) => change.record.required_level(),
             Self::RaiseTokens { .. } => LEVEL_RAISE_TOKENS,
+            Self::ConditionalChangeAccess { .. } => LEVEL_ACCESS_VERSIONS,
         }
     }
 }

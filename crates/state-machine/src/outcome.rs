@@ -427,6 +427,12 @@ pub enum Rejection {
     /// The command came from a Redis client, and its namespace is closed to those (M131).
     #[error("{}", RedisMove::describe_closure(namespace, *owner))]
     ClosedToRedis { namespace: String, owner: OwningSide },
+    /// The access version has changed since the change of access read it (M135).
+    #[error(
+        "this change names access version {named}, but the current one is {current}: check `leasehold access ls`, and \
+         repeat the change if it is still needed"
+    )]
+    OutdatedAccessVersion { named: u64, current: u64 },
 }
 
 /// Returns a human-readable description of when a cluster in its grace period will start granting locks.

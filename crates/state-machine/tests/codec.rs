@@ -128,7 +128,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 13] {
+fn golden_operations() -> [(Operation, &'static [u8]); 14] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -170,6 +170,10 @@ fn golden_operations() -> [(Operation, &'static [u8]); 13] {
             b"\x1a\x01n\x01u\x07\x01\x01\x01d\x06",
         ),
         (Operation::RaiseTokens { minimum: 7 }, b"\x1b\x07"),
+        (
+            Operation::ConditionalChangeAccess { change: ChangeAccess::Revoke { name: "p".into() }, version: 7 },
+            b"\x1c\x04\x01p\x07",
+        ),
     ]
 }
 

@@ -65,6 +65,7 @@ fn handle_rejection(run: &Context, state: &mut State, message: &Message, rejecti
             | Rejection::NotBootstrapped
             | Rejection::GracePeriod { .. }
             | Rejection::ClosedToRedis { .. }
+            | Rejection::OutdatedAccessVersion { .. }
             | Rejection::Denied(_)
     );
     match message.kind {

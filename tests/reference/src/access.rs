@@ -37,6 +37,8 @@ pub(crate) struct AccessTable {
     token_required: bool,
     principals: Vec<PrincipalRow>,
     last_id: u64,
+    /// The number of changes so far.
+    version: u64,
 }
 
 /// A permission that a command requires.
@@ -77,8 +79,10 @@ impl AccessTable {
             let is_duplicate = tokens.iter().any(|token| self.find_by_token(*token).is_some());
             if is_well_formed && !is_duplicate && self.find_by_name_mut(&entry.name).is_none() {
                 self.insert(AccessEntry { created_at: LogTime(now), ..entry.clone() });
+                self.version += 1;
             }
         }
+        self.version += u64::from(token_required);
     }
 }
 
@@ -95,6 +99,12 @@ impl Model {
     #[must_use]
     pub fn is_token_required(&self) -> bool {
         self.access.token_required
+    }
+
+    /// Returns the version that the next change of access must name.
+    #[must_use]
+    pub fn access_version(&self) -> u64 {
+        self.access.version
     }
 
     /// Iterates over all principals, oldest first.
@@ -195,6 +205,7 @@ impl Model {
             | Operation::AbandonAcquire(_)
             | Operation::Renew(_)
             | Operation::ConditionalRenew(_)
+            | Operation::ConditionalChangeAccess { .. }
             | Operation::ChangeAccess(_) => Vec::new(),
         }
     }
@@ -295,10 +306,44 @@ impl Model {
         }
     }
 
-    pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Outcome {
+    /// `named` is the version that the change read, if it is conditional (M135).
+    pub(crate) fn change_access(&mut self, change: &ChangeAccess, named: Option<u64>) -> Outcome {
         if self.sender != ClientIdentity::ClusterSecret {
             return Outcome::Rejected(Rejection::Denied(DenialReason::SecretRequired));
         }
+        let current = self.access.version;
+        if let Some(named) = named.filter(|named| *named != current) {
+            let is_retry = named < current && self.is_in_effect(change);
+            let outdated = Outcome::Rejected(Rejection::OutdatedAccessVersion { named, current });
+            return if is_retry { Outcome::AccessChanged } else { outdated };
+        }
+        let contents = |model: &Self| (model.access.token_required, model.principals().cloned().collect::<Vec<_>>());
+        let before = contents(self);
+        let outcome = self.apply_access_change(change);
+        if contents(self) != before || (named.is_some() && outcome == Outcome::AccessChanged) {
+            self.access.version += 1;
+        }
+        outcome
+    }
+
+    fn is_in_effect(&self, change: &ChangeAccess) -> bool {
+        let mut active = self.principals().filter(|entry| !entry.tokens.is_empty());
+        match change {
+            ChangeAccess::Grant { name, token, role, namespaces } => active.any(|entry| {
+                (&entry.name, &entry.role, &entry.namespaces) == (name, role, namespaces)
+                    && entry.tokens.contains(token)
+            }),
+            ChangeAccess::Rotate { name, token } => {
+                active.any(|entry| entry.name == *name && entry.tokens.contains(token))
+            }
+            ChangeAccess::FinishRotation { name } => active.any(|entry| entry.name == *name && entry.tokens.len() < 2),
+            ChangeAccess::Revoke { name } => active.all(|entry| entry.name != *name),
+            ChangeAccess::RequireToken { enabled } => self.access.token_required == *enabled,
+            ChangeAccess::RegisterPassword { .. } => false,
+        }
+    }
+
+    fn apply_access_change(&mut self, change: &ChangeAccess) -> Outcome {
         let rejection = match change {
             ChangeAccess::Grant { name, token, role, namespaces } => self.grant_access(name, *token, *role, namespaces),
             ChangeAccess::RegisterPassword { name, token, namespaces } => {

@@ -37,11 +37,11 @@ mod views;
 pub use queue::{are_compatible, is_compatible};
 
 use leasehold_state_machine::{
-    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS,
-    LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
-    LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
-    LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, RedisMove, Rejection,
-    Revision,
+    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS, LEVEL_CHANGE_LIMITS,
+    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES,
+    LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
+    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome,
+    RedisMove, Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -193,7 +193,8 @@ impl Model {
             Operation::ChangeLimits(change) => self.change_limits(change),
             Operation::Restore(restore) => self.restore_cluster(restore),
             Operation::EndGracePeriod => self.end_grace_period(),
-            Operation::ChangeAccess(change) => self.change_access(change),
+            Operation::ChangeAccess(change) => self.change_access(change, None),
+            Operation::ConditionalChangeAccess { change, version } => self.change_access(change, Some(*version)),
             Operation::Hold(hold) => self.hold(hold),
             Operation::EndHold(end) => self.end_hold(*end),
             Operation::RaiseCounters(raise) => self.raise_counters(raise.minimum),
@@ -228,7 +229,7 @@ fn exit_status_of(operation: &Operation) -> i32 {
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
 /// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
 /// states of patterns in a restore. Level 7 adds moves from and to a Redis. Level 8 adds raising the tokens alone, and
-/// finished moves.
+/// finished moves. Level 9 adds conditional changes of access.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         _ if exit_status_of(operation) != 0 => return LEVEL_EXIT_STATUS,
@@ -263,6 +264,7 @@ fn required_level(operation: &Operation) -> u32 {
         Operation::ConditionalRenew(_) => return LEVEL_RENEWAL_COUNTS,
         Operation::Restore(_) | Operation::EndGracePeriod => return LEVEL_RESTORE,
         Operation::ChangeAccess(_) => return LEVEL_ACCESS,
+        Operation::ConditionalChangeAccess { .. } => return LEVEL_ACCESS_VERSIONS,
         Operation::Hold(_) | Operation::EndHold(_) => return LEVEL_HOLDS,
         Operation::RaiseCounters(_) => return LEVEL_RAISE_COUNTERS,
         Operation::RaiseTokens { .. } => return LEVEL_RAISE_TOKENS,

@@ -1,7 +1,7 @@
 //! Continuously changes access control in a simulated cluster while faults are injected. An admin with the cluster
 //! secret grants access to clients, rotates and revokes their tokens, and turns required authentication on and off.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +13,6 @@ use leasehold_client::{
 };
 use leasehold_platform::token::AccessToken;
 use leasehold_testkit::access_changes::{change_access_with_retry, grant_access_change};
-use leasehold_testkit::clock::Moment;
 use rand::Rng;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
@@ -68,9 +67,6 @@ pub(super) struct AccessAdmin {
     principals: Vec<SimPrincipal>,
     revocation_probe: RevocationProbe,
     is_auth_required: bool,
-    /// The principals whose last revocation lasted long enough for an attempt to time out. Until its deadline passes in
-    /// log time (RULES.md, M25), that attempt can still be applied, and revoke the principal that was granted next.
-    slowly_revoked: BTreeSet<String>,
     change_counts: Arc<Mutex<BTreeMap<AccessChangeKind, u64>>>,
 }
 
@@ -94,7 +90,6 @@ impl AccessAdmin {
             principals,
             revocation_probe: RevocationProbe::default(),
             is_auth_required: false,
-            slowly_revoked: BTreeSet::new(),
             change_counts: Arc::default(),
         };
         admin.principals.iter().for_each(|principal| admin.write_token_file(principal));
@@ -191,22 +186,14 @@ impl AccessAdmin {
     }
 
     /// Returns false if the change is rejected.
-    async fn apply_change(&mut self, change: AccessChange, kind: AccessChangeKind) -> bool {
+    async fn apply_change(&self, change: AccessChange, kind: AccessChangeKind) -> bool {
         self.monitor.log(format_args!("callers: {kind:?} begins"));
-        let started = Moment::now();
-        let result = change_access_with_retry(&self.client_options, change.clone()).await;
+        let result = change_access_with_retry(&self.client_options, change).await;
         self.monitor.log(format_args!("callers: {kind:?}: {result:?}"));
         match &result {
             Ok(()) => *self.change_counts.lock().unwrap_or_else(PoisonError::into_inner).entry(kind).or_default() += 1,
             Err(_) if kind == AccessChangeKind::AuthRequired => {}
-            Err(reason) if self.slowly_revoked.iter().any(|name| is_unknown_principal(reason, name)) => {
-                self.monitor.log(format_args!("callers: a late attempt has revoked the principal"));
-            }
             Err(reason) => self.monitor.record_violation(format!("{kind:?} is refused: {reason}")),
-        }
-        if let AccessChange::Revoke(RevokeAccess { name }) = change {
-            self.slowly_revoked.remove(&name);
-            self.slowly_revoked.extend((started.elapsed() >= self.client_options.call_timeout).then_some(name));
         }
         result.is_ok()
     }
@@ -219,8 +206,4 @@ impl AccessAdmin {
         sleep(REVOCATION_PROBE_MARGIN).await;
         self.revocation_probe.set_token(None);
     }
-}
-
-fn is_unknown_principal(rejection: &str, name: &str) -> bool {
-    rejection.contains(&format!("unknown principal {name:?}"))
 }

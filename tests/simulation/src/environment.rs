@@ -10,7 +10,7 @@ use anyhow::Result;
 use leasehold_client::{CancellationToken, ClientOptions};
 use leasehold_consensus::{LEVEL_MAX, Node, Tuning};
 use leasehold_state_machine::{
-    LEVEL_ACCESS, LEVEL_HOLD_SEND_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_RESEND_TRACKING,
+    LEVEL_ACCESS_VERSIONS, LEVEL_HOLD_SEND_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_RESEND_TRACKING,
 };
 use leasehold_testkit::checker::FinalNodeState;
 use leasehold_testkit::history::Recorder;
@@ -148,9 +148,10 @@ impl SimEnv<'_> {
             let level_max = if id == initial_node_count() { cluster_level } else { LEVEL_MAX };
             env.add_node(id, level_max, random);
         }
-        // Use a separate generator, so that the seeds without access tokens are unaffected.
+        // Use a separate generator, so that the seeds without access tokens are unaffected. At lower levels, a delayed
+        // change of access can undo a later one.
         let mut access_random = StdRng::seed_from_u64(options.seed.reverse_bits());
-        if access_random.random() && cluster_level >= LEVEL_ACCESS && !options.websocket {
+        if access_random.random() && cluster_level >= LEVEL_ACCESS_VERSIONS && !options.websocket {
             let (monitor, stop) = (env.monitor.clone(), env.stop.clone());
             let admin = AccessAdmin::new(access_random, options.clients, root_dir, monitor, stop);
             admin.add_hosts(&mut env.sim);

@@ -324,19 +324,6 @@ fn node_without_a_leader_reports_that_no_majority_can_commit() {
     assert_eq!(cases["answers/health no from a node that misses the leader"], 1, "{cases}");
 }
 
-/// A forwarded revocation is stuck behind a wrong MTU, and is applied after the admin's retry and next grant.
-#[test]
-#[ignore = "slow: tests/run evidence sim-cases"]
-fn late_revocation_may_remove_a_principal_that_was_granted_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let trace = dir.path().join("trace");
-    let (output, summary) =
-        run_sim_as_drawn(&["--seed", "120692", "--once", "--trace", trace.to_str().unwrap()]).unwrap();
-    assert!(output.status.success(), "{}", violations_text(&summary));
-    let has_scenario = std::fs::read_to_string(trace).unwrap().contains("a late attempt has revoked");
-    assert!(has_scenario, "this seed no longer draws the scenario: choose another");
-}
-
 /// Until two followers have their snapshots, every commit waits for a very slow disk. Seed 80702 draws this scenario.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]

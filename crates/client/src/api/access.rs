@@ -3,14 +3,22 @@
 use leasehold_proto::v1::access_service_client::AccessServiceClient;
 use leasehold_proto::v1::change_access_request::Change;
 use leasehold_proto::v1::{
-    AccessEntry, ChangeAccessRequest, ListAccessRequest, ListAccessResponse, ListPrincipalLocksRequest, PrincipalLock,
+    AccessEntry, ChangeAccessRequest, GetAccessVersionRequest, ListAccessRequest, ListAccessResponse,
+    ListPrincipalLocksRequest, PrincipalLock,
 };
+use tonic::Code;
 
 use super::cluster::{CallKind, call_with_failover};
+use crate::connection::backoff::Backoff;
 use crate::error::Error;
 use crate::options::ClientOptions;
+use crate::runtime::sleep;
 
 const PAGE_SIZE: u32 = 1_000;
+/// How often a change is repeated because other changes came first. With backoff, that takes about 20 s.
+const CHANGE_RETRIES_MAX: usize = 32;
+/// An access version that no cluster reaches.
+const UNUSED_VERSION: u64 = u64::MAX;
 
 /// Returns the principals that have a token or a configured password, ordered by name, and the activity of anonymous
 /// clients. Endpoints are tried in turn until one responds. The anonymous activity covers only the calls made to that
@@ -47,8 +55,44 @@ pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result
 
 /// Changes access rights, and returns the resulting entry, if any. Requires format level 3. If the outcome is unknown,
 /// it is safe to repeat the change. Endpoints are tried in turn until one responds.
+///
+/// From format level 9 on, an attempt that the network delays cannot undo a later change.
 pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Option<AccessEntry>, Error> {
-    let request = ChangeAccessRequest { change: Some(change) };
-    let call = |channel| async { AccessServiceClient::new(channel).change(request.clone()).await };
-    Ok(call_with_failover(options, CallKind::Idempotent, call).await?.entry)
+    let mut request = ChangeAccessRequest { change: Some(change), version: access_version(options).await? };
+    let (mut backoff, mut retries) = (Backoff::new(), 0);
+    loop {
+        let call = |channel| async { AccessServiceClient::new(channel).change(request.clone()).await };
+        let rejection = match call_with_failover(options, CallKind::Idempotent, call).await {
+            // No attempt was applied, or the error would be `FateUnknown`. Only then may the change name a newer version:
+            // it would otherwise be applied twice, and undo what another operator did in between.
+            Err(rejection) if is_failed_precondition(&rejection) && retries < CHANGE_RETRIES_MAX => rejection,
+            result => return result.map(|response| response.entry),
+        };
+        sleep(backoff.next_delay()).await;
+        match access_version(options).await {
+            Ok(version @ Some(_)) if version != request.version => request.version = version,
+            _ => return Err(rejection),
+        }
+        retries += 1;
+    }
+}
+
+/// Returns the version that a change must name, or `None` if an older node responds.
+async fn access_version(options: &ClientOptions) -> Result<Option<u64>, Error> {
+    let call = |channel| async {
+        match AccessServiceClient::new(channel).get_version(GetAccessVersionRequest {}).await {
+            Ok(response) => Ok(response.map(|response| Some(response.version))),
+            Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(None)),
+            // Send the change anyway, so that the audit log records what was denied.
+            Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => {
+                Ok(tonic::Response::new(Some(UNUSED_VERSION)))
+            }
+            Err(status) => Err(status),
+        }
+    };
+    call_with_failover(options, CallKind::Read, call).await
+}
+
+fn is_failed_precondition(error: &Error) -> bool {
+    matches!(error, Error::Refused { reason, .. } if *reason == format!("{:?}", Code::FailedPrecondition))
 }

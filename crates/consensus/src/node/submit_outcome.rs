@@ -77,6 +77,7 @@ fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
         Rejection::DeadlineExceeded { .. }
         | Rejection::Denied(_)
         | Rejection::ClosedToRedis { .. }
+        | Rejection::OutdatedAccessVersion { .. }
         | Rejection::Invalid { .. }
         | Rejection::BelowLowWaterMark { .. }
         | Rejection::FormatLevel { .. } => false,

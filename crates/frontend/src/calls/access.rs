@@ -5,7 +5,7 @@ use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_proto::v1::change_access_request::Change;
 use leasehold_state_machine::{
-    AccessEntry, ChangeAccess, LEVEL_ACCESS, Operation, Outcome, Rejection, Role, TokenHash,
+    AccessEntry, ChangeAccess, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS, Operation, Outcome, Rejection, Role, TokenHash,
 };
 
 use super::pages::{self, Page};
@@ -46,6 +46,17 @@ impl CallHandler {
         Ok(v1::ListAccessResponse { entries, next_page_token: next.unwrap_or_default(), required, unnamed: anonymous })
     }
 
+    pub(crate) async fn get_access_version(
+        &self,
+        _message: v1::GetAccessVersionRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::GetAccessVersionResponse> {
+        self.check_secret(&client)?;
+        self.read_barrier(time).await?;
+        Ok(v1::GetAccessVersionResponse { version: self.node.state().access_version() })
+    }
+
     pub(crate) async fn change_access(
         &self,
         message: v1::ChangeAccessRequest,
@@ -64,11 +75,8 @@ impl CallHandler {
         let audit = self.begin_audit(client, AuditAction::ChangeAccess(change.clone()));
         let changed = async {
             self.check_secret(&client)?;
-            self.check_health()?;
             self.check_can_require_tokens(&change, time).await?;
-            let operation = Operation::ChangeAccess(change.clone());
-            let submitted = self.submit_audited(&client, operation, time.deadline()).await?;
-            match submitted.into_certain()? {
+            match self.submit_access_change(&change, message.version, time, &client).await? {
                 Outcome::AccessChanged => Ok(()),
                 Outcome::Rejected(rejection) => Err(self.classify_rejection(rejection, &change, time).await),
                 _ => Err(CallError::UnexpectedOutcome { command: "ChangeAccess" }),
@@ -81,6 +89,38 @@ impl CallHandler {
         let state = self.node.state();
         let entry = state.access_entries().find(|entry| entry.name == name);
         Ok(v1::ChangeAccessResponse { entry: entry.map(|entry| convert::access_entry(entry, state.now())) })
+    }
+
+    /// Submits a change with the version that its client read (M135).
+    ///
+    /// If the client names none, this node reads the version instead. Such a client cannot handle an outdated version,
+    /// so the node also repeats the change, until the call's deadline rejects it.
+    async fn submit_access_change(
+        &self,
+        change: &ChangeAccess,
+        client_version: Option<u64>,
+        time: CallTiming,
+        client: &ClientContext,
+    ) -> CallResult<Outcome> {
+        loop {
+            // A node that has yet to apply a raised level would otherwise drop the client's version.
+            self.read_barrier(time).await?;
+            let operation = {
+                let (state, change) = (self.node.state(), change.clone());
+                if state.level() < LEVEL_ACCESS_VERSIONS {
+                    Operation::ChangeAccess(change)
+                } else {
+                    Operation::ConditionalChangeAccess {
+                        change,
+                        version: client_version.unwrap_or(state.access_version()),
+                    }
+                }
+            };
+            match self.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
+                Outcome::Rejected(Rejection::OutdatedAccessVersion { .. }) if client_version.is_none() => {}
+                outcome => return Ok(outcome),
+            }
+        }
     }
 
     /// Distinguishes a change that conflicts with the existing principals from one that is invalid in itself.

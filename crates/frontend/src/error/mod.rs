@@ -335,6 +335,7 @@ impl CallError {
                 | Rejection::NotHeld { .. }
                 | Rejection::FormatLevel { .. }
                 | Rejection::ClosedToRedis { .. }
+                | Rejection::OutdatedAccessVersion { .. }
                 | Rejection::Denied(_),
             )
             | Self::RaiseLevel(

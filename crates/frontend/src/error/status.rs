@@ -141,6 +141,7 @@ fn rejection_parts(rejection: &Rejection) -> (Code, &'static str, String) {
         Rejection::PermitLimitConflict { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", "limit".into()),
         Rejection::NotHeld { .. } => (Code::FailedPrecondition, "NOT_HELD", "replaces".into()),
         Rejection::FormatLevel { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", no_field()),
+        Rejection::OutdatedAccessVersion { .. } => (Code::FailedPrecondition, "ACCESS_OUTDATED", "version".into()),
         Rejection::Denied(cause) => denial_parts(cause),
         // Another API gets this only for metadata that imitates that of the Redis port.
         Rejection::ClosedToRedis { .. } => (Code::InvalidArgument, "INVALID_FIELD", "metadata".into()),

@@ -12,6 +12,7 @@ impl AccessService for GrpcHandler {
         list(v1::ListAccessRequest) -> v1::ListAccessResponse = list_access, audit_denial_as "list_access";
         list_locks(v1::ListPrincipalLocksRequest) -> v1::ListPrincipalLocksResponse = list_principal_locks,
             audit_denial_as "list_principal_locks";
+        get_version(v1::GetAccessVersionRequest) -> v1::GetAccessVersionResponse = get_access_version;
         change(v1::ChangeAccessRequest) -> v1::ChangeAccessResponse = change_access;
     }
 }

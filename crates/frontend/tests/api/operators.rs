@@ -32,7 +32,15 @@ async fn list_access(channel: &Channel) -> Result<v1::ListAccessResponse, Status
 }
 
 async fn change_access(channel: &Channel, change: Change) -> Result<Option<v1::AccessEntry>, Status> {
-    let request = v1::ChangeAccessRequest { change: Some(change) };
+    change_access_at(channel, change, None).await
+}
+
+async fn change_access_at(
+    channel: &Channel,
+    change: Change,
+    version: Option<u64>,
+) -> Result<Option<v1::AccessEntry>, Status> {
+    let request = v1::ChangeAccessRequest { change: Some(change), version };
     Ok(AccessServiceClient::new(channel.clone()).change(request).await?.into_inner().entry)
 }
 
@@ -117,4 +125,37 @@ async fn tokens_can_be_required_once_all_peers_use_tls() {
     let listed = list_access(&operator).await.unwrap();
     assert!(listed.required && listed.unnamed.is_some_and(|unnamed| unnamed.node_id == 1));
     assert!(server.node.state().is_token_required());
+}
+
+async fn access_version(channel: &Channel) -> Option<u64> {
+    let response = AccessServiceClient::new(channel.clone()).get_version(v1::GetAccessVersionRequest {}).await;
+    Some(response.unwrap().into_inner().version)
+}
+
+#[tokio::test]
+async fn delayed_grant_does_not_revive_a_revoked_token() {
+    let (server, operator) = start_server(PlaintextMode::Allowed).await;
+    // The node registers its password, which is a change of access too.
+    set_over_redis(&server, "a").await;
+    let version = access_version(&operator).await;
+    let grant = || change_access_at(&operator, grant_access("app", "lht_app"), version);
+    grant().await.unwrap();
+    assert_eq!(grant().await.expect("a retry should succeed").unwrap().tokens, 1);
+
+    let version = access_version(&operator).await;
+    let revoke = || change_access_at(&operator, Change::Revoke(v1::RevokeAccess { name: "app".into() }), version);
+    revoke().await.unwrap();
+    revoke().await.expect("a retry should succeed");
+
+    assert_eq!(code_and_reason(grant().await), (Code::FailedPrecondition, "ACCESS_OUTDATED".to_owned()));
+    assert!(server.node.state().access_entry(&TokenHash::from_token(b"lht_app")).is_none());
+}
+
+#[tokio::test]
+async fn concurrent_changes_without_a_version_all_succeed() {
+    let (_server, operator) = start_server(PlaintextMode::Allowed).await;
+    let names: Vec<String> = (0..8).map(|number| format!("app-{number}")).collect();
+    let grants = names.iter().map(|name| change_access(&operator, grant_access(name, name)));
+    let entries = futures_util::future::try_join_all(grants).await.unwrap();
+    assert_eq!(entries.into_iter().flatten().map(|entry| entry.name).collect::<Vec<_>>(), names);
 }

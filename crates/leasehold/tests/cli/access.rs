@@ -323,3 +323,16 @@ fn full_status_requires_token_but_not_quorum() {
     eventually("the full status with a token", || nodes(Some(&token)) == Some(2));
     eventually("no nodes without a token", || nodes(None) == Some(0));
 }
+
+#[test]
+fn concurrent_grants_all_succeed() {
+    let fixture = SecuredCluster::start();
+    let start = |number: usize| {
+        let name = format!("app-{number}");
+        BackgroundProcess::start(&mut fixture.cluster.command(["access", "grant", &name, "--namespace", "app"]))
+    };
+    let grants: Vec<_> = (0..12).map(start).collect();
+    grants.into_iter().for_each(|grant| drop(grant.wait().expect_success()));
+    let listed = fixture.cluster.run(["access", "ls", "-o", "json"]).json();
+    assert_eq!(listed["callers"].as_array().unwrap().len(), 12, "{listed}");
+}

@@ -4758,8 +4758,17 @@ pub struct PrincipalLock {
     #[prost(uint32, tag = "4")]
     pub waiter_count: u32,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetAccessVersionRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct GetAccessVersionResponse {
+    #[prost(uint64, tag = "1")]
+    pub version: u64,
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeAccessRequest {
+    #[prost(uint64, optional, tag = "6")]
+    pub version: ::core::option::Option<u64>,
     #[prost(oneof = "change_access_request::Change", tags = "1, 2, 3, 4, 5")]
     pub change: ::core::option::Option<change_access_request::Change>,
 }
@@ -4955,6 +4964,30 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.AccessService", "List"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn get_version(
+            &mut self,
+            request: impl tonic::IntoRequest<super::GetAccessVersionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetAccessVersionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.AccessService/GetVersion",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.v1.AccessService", "GetVersion"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn change(
             &mut self,
             request: impl tonic::IntoRequest<super::ChangeAccessRequest>,
@@ -5023,6 +5056,13 @@ pub mod access_service_server {
             request: tonic::Request<super::ListAccessRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListAccessResponse>,
+            tonic::Status,
+        >;
+        async fn get_version(
+            &self,
+            request: tonic::Request<super::GetAccessVersionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::GetAccessVersionResponse>,
             tonic::Status,
         >;
         async fn change(
@@ -5146,6 +5186,51 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.AccessService/GetVersion" => {
+                    #[allow(non_camel_case_types)]
+                    struct GetVersionSvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::GetAccessVersionRequest>
+                    for GetVersionSvc<T> {
+                        type Response = super::GetAccessVersionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::GetAccessVersionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::get_version(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = GetVersionSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

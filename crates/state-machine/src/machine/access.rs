@@ -34,10 +34,59 @@ impl StateMachine {
         self.tables.access().version()
     }
 
-    pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Result<Outcome, Rejection> {
-        if self.identity != ClientIdentity::ClusterSecret {
-            return Err(DenialReason::SecretRequired.into());
+    /// Applies a change only if it names the current access version (M135).
+    ///
+    /// A client that gets no response sends its change to another node, but the first copy can still arrive at any later
+    /// time. If the operator has revoked the principal by then, a late `Grant` would revive its token.
+    ///
+    /// Invariant: after a change succeeds, the version is higher than any that was read before its call began. That
+    /// includes a change that finds nothing to do: `require on` must also outdate a delayed `require off` if tokens are
+    /// still required.
+    pub(crate) fn change_access_conditionally(
+        &mut self,
+        change: &ChangeAccess,
+        named: u64,
+    ) -> Result<Outcome, Rejection> {
+        self.check_cluster_secret()?;
+        let current = self.access_version();
+        if named == current {
+            self.change_access(change)?;
+            if self.access_version() == current {
+                self.tables.increment_access_version();
+            }
+            Ok(Outcome::AccessChanged)
+        } else if named < current && self.is_in_effect(change) {
+            // A retry is outdated by its own first copy, and must report that copy's success.
+            Ok(Outcome::AccessChanged)
+        } else {
+            Err(Rejection::OutdatedAccessVersion { named, current })
         }
+    }
+
+    /// Returns whether the state already is what the change asks for.
+    fn is_in_effect(&self, change: &ChangeAccess) -> bool {
+        let access = self.tables.access();
+        let entry = |name: &str| access.find_by_name(name).map(|principal_id| access.expect_entry(principal_id));
+        let tokens = |name: &str| entry(name).map_or(&[][..], |entry| &entry.tokens);
+        match change {
+            ChangeAccess::Grant { name, token, role, namespaces } => entry(name).is_some_and(|entry| {
+                entry.tokens.contains(token) && entry.role == *role && entry.namespaces == *namespaces
+            }),
+            ChangeAccess::Rotate { name, token } => tokens(name).contains(token),
+            ChangeAccess::FinishRotation { name } => tokens(name).len() == 1,
+            ChangeAccess::Revoke { name } => tokens(name).is_empty(),
+            ChangeAccess::RequireToken { enabled } => *enabled == self.is_token_required(),
+            // Nodes register passwords unconditionally.
+            ChangeAccess::RegisterPassword { .. } => false,
+        }
+    }
+
+    fn check_cluster_secret(&self) -> Result<(), DenialReason> {
+        if self.identity == ClientIdentity::ClusterSecret { Ok(()) } else { Err(DenialReason::SecretRequired) }
+    }
+
+    pub(crate) fn change_access(&mut self, change: &ChangeAccess) -> Result<Outcome, Rejection> {
+        self.check_cluster_secret()?;
         match change {
             ChangeAccess::Grant { name, token, role, namespaces } => {
                 self.register_principal(name, *token, *role, namespaces, false)?;

@@ -99,6 +99,9 @@ impl StateMachine {
             Operation::Restore(restore) => Ok(self.restore_cluster(restore)),
             Operation::EndGracePeriod => self.end_grace_period(),
             Operation::ChangeAccess(change) => self.change_access(change),
+            Operation::ConditionalChangeAccess { change, version } => {
+                self.change_access_conditionally(change, *version)
+            }
             Operation::Hold(hold) => self.apply_hold(hold),
             Operation::EndHold(end) => self.with_exit_status(end.exit_status, |this| this.end_hold(end)),
             Operation::RaiseCounters(raise) => Ok(self.raise_counters(*raise)),

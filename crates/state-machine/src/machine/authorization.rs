@@ -135,7 +135,7 @@ impl StateMachine {
             // Each lease is authorized separately, because a node batches the renewals of many calls into one command.
             Operation::Renew(_) | Operation::ConditionalRenew(_) => Ok(()),
             // `change_access` checks for the cluster secret itself.
-            Operation::ChangeAccess(_) => Ok(()),
+            Operation::ChangeAccess(_) | Operation::ConditionalChangeAccess { .. } => Ok(()),
             // These commands are issued by nodes, not by clients.
             Operation::Bootstrap(_)
             | Operation::Restore(_)

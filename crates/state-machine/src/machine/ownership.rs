@@ -56,6 +56,7 @@ impl StateMachine {
             | Operation::ChangeSetting(_)
             | Operation::SetRedisMove(_)
             | Operation::ChangeAccess(_)
+            | Operation::ConditionalChangeAccess { .. }
             | Operation::Bootstrap(_)
             | Operation::Restore(_)
             | Operation::EndGracePeriod

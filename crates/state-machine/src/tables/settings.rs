@@ -92,6 +92,10 @@ impl Tables {
         self.access.bump_version(required, &mut self.tracker);
     }
 
+    pub(crate) fn increment_access_version(&mut self) {
+        self.access.bump_version(self.access.is_token_required(), &mut self.tracker);
+    }
+
     pub(crate) fn add_principal(&mut self, entry: AccessEntry) {
         self.access.add(entry, &mut self.tracker);
     }

@@ -1,6 +1,7 @@
 //! Tests for principals and roles (RULES.md, M88 to M94).
 
 mod tracking;
+mod versions;
 
 use std::collections::BTreeMap;
 

@@ -121,7 +121,12 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
         },
         _ => {
             history.has_principals = true;
-            Operation::ChangeAccess(gen_access_change(choices))
+            let change = gen_access_change(choices);
+            if choices.one_in(4) {
+                Operation::ConditionalChangeAccess { change, version: choices.next_u64(0..=4) }
+            } else {
+                Operation::ChangeAccess(change)
+            }
         }
     };
     let not_after = choices.one_in(8).then(|| LogTime(choices.next_u64(now.0..=now.0.saturating_add(1_000))));
@@ -150,7 +155,9 @@ fn gen_access_change(choices: &mut Choices<'_>) -> ChangeAccess {
 /// Picks the principal for an operation. Each client keeps the same principal once an access change has been generated.
 fn principal_for(history: &CommandHistory, operation: &Operation) -> Option<String> {
     let client = match operation {
-        Operation::ChangeAccess(_) => return Some(Principal::ClusterSecret.to_text()),
+        Operation::ChangeAccess(_) | Operation::ConditionalChangeAccess { .. } => {
+            return Some(Principal::ClusterSecret.to_text());
+        }
         Operation::AbandonAcquire(_) => return None,
         Operation::Acquire(acquire) => acquire.request.client,
         Operation::CancelAcquire(cancel) => cancel.request.client,

@@ -37,7 +37,11 @@ pub fn authenticated_steps(step: impl Strategy<Value = Step>) -> impl Strategy<V
     ];
     let admin_sender = prop_oneof![20 => Just(Sender::ClusterSecret), 1 => Just(Sender::Anonymous)];
     let tracking = (any::<Index>().prop_map(Sender::ExistingPrincipal), tracking_step());
-    prop_oneof![12 => (sender, step), 1 => tracking, 2 => (admin_sender, access_change().prop_map(Step::ChangeAccess))]
+    let delta = prop_oneof![4 => Just(0i64), 3 => -2..=1i64];
+    let conditional =
+        (access_change(), delta).prop_map(|(change, delta)| Step::ConditionalChangeAccess { change, delta });
+    let change = prop_oneof![2 => access_change().prop_map(Step::ChangeAccess), 1 => conditional];
+    prop_oneof![24 => (sender, step), 2 => tracking, 5 => (admin_sender, change)]
 }
 
 fn access_change() -> impl Strategy<Value = ChangeAccess> {
@@ -104,6 +108,7 @@ pub fn resolve_principal(sender: &Sender, operation: &Operation, model: &Model) 
 /// Checks that the state machine and the model agree on every principal's access.
 pub fn compare_access(machine: &StateMachine, model: &Model, leases: &[LeaseId]) -> CheckResult {
     ensure_equal("whether tokens are required", &machine.is_token_required(), &model.is_token_required())?;
+    ensure_equal("access version", &machine.access_version(), &model.access_version())?;
     ensure_equal("callers", &machine.access_entries().collect::<Vec<_>>(), &model.principals().collect())?;
     if !model.is_token_required() && model.principals().next().is_none() {
         return Ok(());

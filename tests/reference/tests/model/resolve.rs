@@ -403,6 +403,10 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             Operation::ShortenGracePeriod(ShortenGracePeriod { until })
         }
         Step::ChangeAccess(change) => Operation::ChangeAccess(change.clone()),
+        Step::ConditionalChangeAccess { change, delta } => Operation::ConditionalChangeAccess {
+            change: change.clone(),
+            version: model.access_version().saturating_add_signed(*delta),
+        },
         Step::UpdateGrant(update) => update.resolve(model),
         Step::SetRedisMove(change) => change.resolve(model),
         Step::DeleteLatch(delete) => Operation::DeleteLatch(delete.clone()),

@@ -195,6 +195,11 @@ pub enum Step {
         delta: i64,
     },
     ChangeAccess(ChangeAccess),
+    /// Names the current access version plus `delta`.
+    ConditionalChangeAccess {
+        change: ChangeAccess,
+        delta: i64,
+    },
     UpdateGrant(UpdateSpec),
     DeleteLatch(DeleteLatch),
     ChangeSetting(ChangeSetting),

@@ -64,7 +64,8 @@ async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     let channel =
         Dialer::tcp().encrypted(&ClientTls::of_secrets(&secret).map_err(Error::msg)?).connect(&to_leader).await?;
     let mut access = AccessServiceClient::new(channel.clone());
-    let mut change = async |change| access.change(v1::ChangeAccessRequest { change: Some(change) }).await;
+    let mut change =
+        async |change| access.change(v1::ChangeAccessRequest { change: Some(change), version: None }).await;
     change(access_grant(ACCESS_TOKEN)).await?;
 
     let mut locks = LockServiceClient::new(to_follower.connect().await?);

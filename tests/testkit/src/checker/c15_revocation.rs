@@ -39,7 +39,10 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
                 });
             }
             match (&command.operation, outcome) {
-                (Operation::ChangeAccess(change), Outcome::AccessChanged) => access.apply_change(change, entry.index),
+                (
+                    Operation::ChangeAccess(change) | Operation::ConditionalChangeAccess { change, .. },
+                    Outcome::AccessChanged,
+                ) => access.apply_change(change, entry.index),
                 (Operation::Acquire(acquire), Outcome::Queued(_)) => access.record_wait(acquire.request, token),
                 _ => {}
             }
@@ -64,7 +67,7 @@ impl AccessState {
             ChangeAccess::Rotate { name, token } => {
                 self.revoked_tokens.remove(token);
                 let tokens = self.tokens.entry(name.clone()).or_default();
-                if tokens.first() != Some(token) {
+                if !tokens.contains(token) {
                     tokens.insert(0, *token);
                 }
             }

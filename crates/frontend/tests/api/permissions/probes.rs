@@ -273,6 +273,7 @@ impl Probe<'_> {
                 is_permitted(client.try_call_grpc(&method, v1::RemoveNodeRequest { node: 9, force: false }).await)
             }
             "Access.List" => client.call_grpc::<_, ()>("AccessService/List", ()).await.is_some(),
+            "Access.GetVersion" => client.call_grpc::<_, ()>("AccessService/GetVersion", ()).await.is_some(),
             "Access.ListLocks" => {
                 let list = v1::ListPrincipalLocksRequest { principal: "other".into(), ..Default::default() };
                 client.call_grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
@@ -289,7 +290,10 @@ impl Probe<'_> {
                 let (name, role) = (self.lock_name(), v1::AccessRole::Read.into());
                 let token_sha256 = TokenHash::from_token(name.as_bytes()).0.to_vec();
                 let grant = v1::GrantAccess { name, token_sha256, role, namespaces: vec![namespace + "*"] };
-                let change = v1::ChangeAccessRequest { change: Some(v1::change_access_request::Change::Grant(grant)) };
+                let change = v1::ChangeAccessRequest {
+                    change: Some(v1::change_access_request::Change::Grant(grant)),
+                    version: None,
+                };
                 client.call_grpc::<_, ()>("AccessService/Change", change).await.is_some()
             }
             "GetMetadata" => client.call_grpc::<_, ()>("Dapr/GetMetadata", ()).await.is_some(),
