@@ -1,5 +1,6 @@
 # A three-node Leasehold cluster with TLS and access tokens:
 #
+#   kubectl create namespace locks
 #   leasehold secret > secret
 #   kubectl -n locks create secret generic leasehold-secret --from-file=secret
 #   kubectl apply --filename leasehold.yaml
