@@ -44,7 +44,7 @@ fn reachable_listener_requires_tls_or_insecure() {
 }
 
 #[test]
-fn new_cluster_with_tls_requires_tokens_but_an_existing_one_keeps_its_setting() {
+fn new_cluster_with_tls_requires_tokens_but_an_existing_or_restored_one_keeps_its_setting() {
     let (_file, secret) = generate_secret_file();
     let flags = ["--secret-file", &secret];
     let ca_file = tempfile::NamedTempFile::new().unwrap();
@@ -61,6 +61,15 @@ fn new_cluster_with_tls_requires_tokens_but_an_existing_one_keeps_its_setting() 
     assert_fails(force_release, 65, "the role admin");
     assert_fails(converted.run(["cluster", "backup", "--tls-ca", ca]), 65, "the role admin");
     converted.run(["release", "a", &token, "--tls-ca", ca]).expect_success();
+
+    let backup = converted.dir.path().join("backup").display().to_string();
+    converted.run(["cluster", "backup", "--file", &backup, "--secret-file", &secret]).expect_success();
+    converted.stop_first_node();
+    let restored = Cluster::start_empty(1, &flags);
+    restored
+        .run(["cluster", "init", "--from", &backup, "--grace-period=0s", "--secret-file", &secret])
+        .expect_success();
+    restored.run(["get", "a", "--tls-ca", ca]).expect_success();
 }
 
 #[test]
