@@ -51,7 +51,7 @@ impl Archive {
         let mut local = LocalCluster::prepare(3, options).unwrap();
         let secret_file = Some(self.path(&format!("{name}-secret"))).filter(|path| path.exists());
         for node in &mut local.nodes {
-            node.flags.extend(["--test-links".into(), self.path("links").into()]);
+            node.flags.extend(["--bootstrap=false".into(), "--test-links".into(), self.path("links").into()]);
             node.flags.extend(secret_file.iter().flat_map(|path| ["--secret-file".into(), path.into()]));
         }
         Nodes { local, secret_file }
@@ -77,6 +77,10 @@ impl Nodes {
     /// Starts the nodes, and waits until they are ready.
     pub(super) fn start(&mut self) {
         self.local.start_all().unwrap();
+        self.wait_until_ready();
+    }
+
+    pub(super) fn wait_until_ready(&self) {
         self.local.nodes.iter().for_each(|node| wait_until_ready(&node.addresses.http));
     }
 

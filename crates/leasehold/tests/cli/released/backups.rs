@@ -7,11 +7,11 @@ use super::recorded::{assert_same_sections, parse_backup};
 
 pub(super) fn backup_is_restored(archive: &Archive) {
     let mut nodes = archive.prepare_nodes("three");
-    for node in &mut nodes.local.nodes {
-        node.flags.extend(["--rehearse-from".into(), archive.path("three.backup").into()]);
-    }
     nodes.local.start_all().unwrap();
-    crate::support::eventually("the restore", || nodes.run_at(1, &["cluster", "backup"]).code == 0);
+    let backup = archive.path("three.backup");
+    let init = ["cluster", "init", "--from", backup.to_str().unwrap(), "--grace-period", "0s"];
+    nodes.run_at(1, &init).expect_success();
+    nodes.wait_until_ready();
 
     let mut recorded = parse_backup(&archive.read("three.backup"));
     // Tracking starts again at the time of the restore (M128).
@@ -20,8 +20,11 @@ pub(super) fn backup_is_restored(archive: &Archive) {
     }
     let restored = parse_backup(&nodes.run_at(1, &["cluster", "backup"]).expect_success().stdout);
     assert_same_sections(&restored, &recorded, &["limits", "namespaces", "settings"]);
-    assert!(restored["next-number"].as_u64().unwrap() > recorded["next-number"].as_u64().unwrap(), "tokens must rise");
     assert_eq!(moves(&restored), moves(&recorded));
+
+    let grant = nodes.run_at(1, &["acquire", "bulk-10", "--try", "-o", "json"]).expect_success().json();
+    let token: u64 = grant["token"].as_str().unwrap().parse().unwrap();
+    assert!(token >= recorded["next-number"].as_u64().unwrap(), "tokens must rise");
 }
 
 /// Returns the parts of each move that a restore keeps (M133).
