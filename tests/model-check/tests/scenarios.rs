@@ -36,7 +36,7 @@ const SLOW_SCENARIOS: [&str; 9] = [
     "late expiry",
 ];
 
-/// Takes about 15 s to explore 900,000 states. To see the statistics, run `cargo test -p leasehold-model-check --test
+/// Explores 2.4 million states. To see the statistics, run `cargo test -p leasehold-model-check --test
 /// scenarios -- --nocapture small_scenarios`.
 #[test]
 fn small_scenarios_satisfy_all_invariants() {
