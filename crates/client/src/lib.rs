@@ -84,8 +84,8 @@ mod testing;
 mod types;
 
 pub use actor::Actor;
-pub use api::access::{access, change_access, principal_locks};
-pub use api::activity::{latency, top, tracked_locks};
+pub use api::access::{access, change_access, passwordless_namespaces, principal_locks};
+pub use api::activity::{latency, metrics_labels, top, tracked_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{
@@ -125,8 +125,8 @@ pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
     GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, HolderLease,
     InitResponse, LatencyResponse, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse,
-    ListRedisMovesResponse, ListTrackedResponse, LockInfo, LossReason, Mode, NodeHealth, NodeLatency, NodeStatus,
-    OwningSide, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection,
+    ListRedisMovesResponse, ListTrackedResponse, LockInfo, LossReason, MetricsLabel, Mode, NodeHealth, NodeLatency,
+    NodeStatus, OwningSide, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection,
     RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo,
     SetLimitsResponse, SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock,
     TrackedPattern, TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,

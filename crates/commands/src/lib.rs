@@ -35,6 +35,7 @@ mod limits;
 mod lock;
 mod lock_format;
 mod ls;
+mod metrics_labels;
 mod not_found;
 mod observe;
 mod outage_monitor;

@@ -29,7 +29,7 @@ pub struct TrackArgs {
     /// Report a lock with a request that is queued for longer than this
     #[arg(long, value_parser = parse_nonzero_duration, value_name = "DUR")]
     wait_max: Option<Duration>,
-    /// Keep the lock names out of /metrics, which requires no token; Prometheus then cannot alert on them
+    /// Keep the locks out of /metrics; Prometheus then cannot alert on them
     #[arg(long)]
     no_metrics: bool,
     #[command(flatten)]
@@ -95,7 +95,9 @@ pub(super) async fn track(args: TrackArgs) -> Result<Exit, Failure> {
         output::print_table(PATTERN_HEADER, [pattern_row(&tracked)]);
     })?;
     if !tracked.without_metrics {
-        print_notice("leasehold: tracked lock names appear in /metrics, which requires no token (see --no-metrics)");
+        print_notice(
+            "leasehold: unless tokens are required, anyone can read tracked lock names in /metrics (see --no-metrics)",
+        );
     } else if !args.no_metrics {
         print_notice("leasehold: added --no-metrics, because the prefix matches locks that are tracked with it");
     }

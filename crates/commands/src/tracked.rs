@@ -7,12 +7,14 @@ use leasehold_client::{ListTrackedResponse, TrackedLock, TrackedPattern, tracked
 use leasehold_json::TrackedJson;
 
 use super::history::outcome_text;
+use super::metrics_labels::{self, WithLabelsJson};
 use super::{diagnose, print_result};
 
 pub(crate) const HELP: &str = "STATE is ok, or lists problems: last run failed, and the thresholds of `leasehold track` \
  that are exceeded (overdue, no recent success, held too long, waiting too long). A success is a release with the exit \
  status 0, or without one. OWNER, HELD and OUTCOME describe the oldest holder or, if the lock is free, the last grant. \
- FAILED TRIES counts the try-locks that found the lock held, since each node started.";
+ FAILED TRIES counts the try-locks that found the lock held, since each node started. If tokens are \
+ required, METRICS LABEL is what /metrics and alerts show in place of a name, unless Prometheus has a token.";
 
 pub(super) const PATTERN_HEADER: [&str; 6] =
     ["NAMESPACE", "PATTERN", "EXPECT EVERY", "HELD MAX", "WAIT MAX", "METRICS"];
@@ -34,7 +36,13 @@ pub(super) async fn run(args: TrackedArgs) -> Result<Exit, Failure> {
     let options = args.client.options();
     let namespace = (!args.all_namespaces).then_some(options.namespace.as_str());
     let tracked = diagnose(&options, tracked_locks(&options, namespace, 1).await).await?;
-    print_result(args.output.output, &TrackedJson::from(&tracked), || print_tables(&tracked, namespace))?;
+    let mut labels = diagnose(&options, leasehold_client::metrics_labels(&options, namespace).await).await?;
+    let patterns = || tracked.patterns.iter().filter_map(|status| status.pattern.as_ref());
+    labels.retain(|label| patterns().any(|pattern| pattern.namespace == label.namespace));
+    print_result(args.output.output, &WithLabelsJson::new(TrackedJson::from(&tracked), &labels), || {
+        print_tables(&tracked, namespace);
+        metrics_labels::print_table(&labels);
+    })?;
     Ok(Exit::Ok)
 }
 

@@ -48,7 +48,7 @@ pub use error::CallError;
 pub use grant_log::GRANT_LOG_TARGET;
 pub use options::{
     AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, DelWithoutOwnerCheck,
-    FrontendOptions, FrontendOptionsError, KeyPrefix, RedisOptions, RedisPassword, SetWithoutTtl,
+    FrontendOptions, FrontendOptionsError, KeyPrefix, RedisOptions, RedisPassword, SetWithoutTtl, check_name_part,
 };
 pub use redis::{RedisListener, RedisListeners};
 pub use server::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, Listeners};

@@ -20,7 +20,7 @@ use crate::cli::{Cli, CliCommand, command_with_sections};
 
 /// Variables that hold names. Any text is a valid name, so surrounding quotes or whitespace might be intentional, and
 /// stripping them produces a warning.
-const NAME_VARIABLES: [&str; 2] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE"];
+const NAME_VARIABLES: [&str; 3] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE", "LEASEHOLD_DAPR_APP_ID"];
 /// Variables that hold comma-separated lists.
 const LIST_VARIABLES: [&str; 4] =
     ["LEASEHOLD_ENDPOINTS", "LEASEHOLD_HTTP_ORIGINS", "LEASEHOLD_PEERS", "LEASEHOLD_TLS_NAMES"];

@@ -199,7 +199,11 @@ impl Settings {
         file.redis.sentinel_advertise =
             sentinel_advertise.map(|address| parse_address("redis-sentinel-advertise", &address)).transpose()?;
         let memory_max = file.tuning.memory_max()?;
-        let dapr = file.dapr.resolve(args.dapr_store.or(file.dapr_store), &mut warnings)?;
+        let dapr = file.dapr.resolve(
+            args.dapr_store.or(file.dapr_store),
+            args.dapr_app_id.or(file.dapr_app_id),
+            &mut warnings,
+        )?;
         let dapr_addresses = dapr.listeners.iter().flat_map(|listener| listener.grpc.iter().chain(&listener.http));
         let listen_addresses = [&listen, &peer_listen, &http_listen]
             .into_iter()

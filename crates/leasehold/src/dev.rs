@@ -34,8 +34,8 @@ pub(crate) struct DevArgs {
     /// ports if those are in use)
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - 3)))]
     pub(crate) port: Option<u16>,
-    /// Config file in the same format as for `serve`; only [dapr], [redis], [tuning], console-password, dapr-store and
-    /// log-format are used
+    /// Config file in the same format as for `serve`; only [dapr], [redis], [tuning], console-password, dapr-store,
+    /// dapr-app-id and log-format are used
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     /// Password that lets operators force-release locks over HTTP (default: random)
@@ -70,6 +70,8 @@ pub(crate) async fn run(args: DevArgs) -> Result<Exit, Failure> {
     if settings.frontend.dapr.stores.is_empty() {
         settings.frontend.dapr.stores.push(DaprStore::with_dev_defaults(DEMO_STORE_NAME));
     }
+    // Dapr SDKs work with `dev` as they are, under the app id `default`.
+    settings.frontend.dapr.stores.iter_mut().for_each(|store| store.is_app_id_assumed = false);
     let password = match &settings.frontend.console_password {
         Some(_) => "(the configured console-password)".to_owned(),
         None => settings.frontend.console_password.insert(Secret::generate()).raw.clone(),

@@ -175,7 +175,10 @@ impl Operation {
             Self::RaiseCounters(_) => LEVEL_RAISE_COUNTERS,
             Self::ShortenGracePeriod(_) => LEVEL_SHORTEN_GRACE_PERIOD,
             Self::UpdateGrant(_) | Self::DeleteLatch(_) => LEVEL_GRANT_UPDATES,
-            Self::ChangeSetting(_) | Self::SetWallClock { .. } => LEVEL_SETTINGS,
+            Self::ChangeSetting(ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) => {
+                setting.required_level()
+            }
+            Self::SetWallClock { .. } => LEVEL_SETTINGS,
             Self::SetRedisMove(change) => change.record.required_level(),
             Self::RaiseTokens { .. } => LEVEL_RAISE_TOKENS,
             Self::ConditionalChangeAccess { .. } => LEVEL_ACCESS_VERSIONS,
@@ -228,7 +231,12 @@ pub struct RestoreCluster {
 
 impl RestoreCluster {
     pub(crate) fn required_level(&self) -> u32 {
-        self.redis_moves.iter().map(RedisMove::required_level).fold(LEVEL_RESTORE.max(self.tail_level()), u32::max)
+        let settings = self.settings.iter().map(Setting::required_level);
+        self.redis_moves
+            .iter()
+            .map(RedisMove::required_level)
+            .chain(settings)
+            .fold(LEVEL_RESTORE.max(self.tail_level()), u32::max)
     }
 }
 

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::{LEVEL_DAPR_APP_IDS, LEVEL_METRICS_KEY, LEVEL_SETTINGS};
+
 /// The highest Redis database that can be mapped to a namespace.
 pub const REDIS_DATABASE_MAX: u32 = 255;
 /// Names and prefixes that are tracked.
@@ -23,9 +25,24 @@ pub enum Setting {
     Tracked(TrackedPattern),
     /// Each node accepts this many new acquires per second from the principal.
     RateLimit { principal: String, per_second: u32 },
+    /// The key from which nodes compute the opaque labels in `/metrics`. The first one that is set stays.
+    MetricsKey([u8; 32]),
+    /// Dapr calls without an app id are rejected, unless the node has one configured. Only the first entry of a new
+    /// cluster sets this, because the clients of an older cluster may hold locks under the id `default`.
+    DaprAppIdRequired,
 }
 
 impl Setting {
+    /// Returns the lowest format level at which the setting can be stored.
+    #[must_use]
+    pub fn required_level(&self) -> u32 {
+        match self {
+            Self::RedisDatabase { .. } | Self::Tracked(_) | Self::RateLimit { .. } => LEVEL_SETTINGS,
+            Self::MetricsKey(_) => LEVEL_METRICS_KEY,
+            Self::DaprAppIdRequired => LEVEL_DAPR_APP_IDS,
+        }
+    }
+
     /// Returns whether both settings configure the same database, pattern or principal.
     #[must_use]
     pub fn has_same_subject(&self, other: &Self) -> bool {
@@ -33,6 +50,7 @@ impl Setting {
             (Self::RedisDatabase { database: a, .. }, Self::RedisDatabase { database: b, .. }) => a == b,
             (Self::Tracked(a), Self::Tracked(b)) => a.namespace == b.namespace && a.pattern == b.pattern,
             (Self::RateLimit { principal: a, .. }, Self::RateLimit { principal: b, .. }) => a == b,
+            (Self::MetricsKey(_), Self::MetricsKey(_)) | (Self::DaprAppIdRequired, Self::DaprAppIdRequired) => true,
             _ => false,
         }
     }
@@ -50,7 +68,7 @@ pub struct TrackedPattern {
     pub expect_every_ms: u64,
     pub held_max_ms: u64,
     pub wait_max_ms: u64,
-    /// Keeps the locks' names out of `/metrics`, which needs no token.
+    /// Keeps the locks' names out of `/metrics`.
     pub without_metrics: bool,
 }
 

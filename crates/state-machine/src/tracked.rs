@@ -132,7 +132,7 @@ pub struct TrackedLockView<'a> {
 }
 
 impl TrackedLockView<'_> {
-    /// Returns whether the lock's name may appear in `/metrics`, which needs no token.
+    /// Returns whether the lock's name may appear in `/metrics`.
     #[must_use]
     pub fn has_metrics(&self) -> bool {
         !self.pattern.without_metrics && !self.history.is_confidential

@@ -128,7 +128,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 14] {
+fn golden_operations() -> [(Operation, &'static [u8]); 16] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -164,6 +164,8 @@ fn golden_operations() -> [(Operation, &'static [u8]); 14] {
         (Operation::ChangeSetting(ChangeSetting::Remove(setting)), b"\x18\x01\x00\x03\x01n"),
         (set(Setting::Tracked(pattern)), b"\x18\x00\x01\x01n\x02a*\x04\x05\x06\x07\x01"),
         (set(Setting::RateLimit { principal: "p".into(), per_second: 9 }), b"\x18\x00\x02\x01p\x09"),
+        (set(Setting::MetricsKey([b'k'; 32])), b"\x18\x00\x03kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk"),
+        (set(Setting::DaprAppIdRequired), b"\x18\x00\x04"),
         (Operation::SetWallClock { unix_ms: 7 }, b"\x19\x07"),
         (
             Operation::SetRedisMove(Box::new(SetRedisMove { record, previous_version: 6 })),

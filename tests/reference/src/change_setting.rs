@@ -1,11 +1,21 @@
 //! `ChangeSetting`: Redis databases, tracked patterns and rate limits (M112).
 
 use leasehold_state_machine::{
-    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_UNMAP_LOCK_DELAYS, NAMESPACE_BYTES_MAX, Outcome, Setting,
+    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_DAPR_APP_IDS, LEVEL_METRICS_KEY, LEVEL_SETTINGS,
+    LEVEL_UNMAP_LOCK_DELAYS, NAMESPACE_BYTES_MAX, Outcome, Setting,
 };
 
 use crate::validate::{InvalidFields, is_invalid_text};
 use crate::{Model, invalid_field, limit_reached};
+
+/// Returns the format level that introduced a setting.
+pub(crate) fn level_of(setting: &Setting) -> u32 {
+    match setting {
+        Setting::MetricsKey(_) => LEVEL_METRICS_KEY,
+        Setting::DaprAppIdRequired => LEVEL_DAPR_APP_IDS,
+        Setting::RedisDatabase { .. } | Setting::Tracked(_) | Setting::RateLimit { .. } => LEVEL_SETTINGS,
+    }
+}
 
 impl Model {
     /// Returns all settings, sorted.
@@ -17,6 +27,8 @@ impl Model {
             .map(|(database, namespace)| Setting::RedisDatabase { database, namespace })
             .chain(self.tracking.patterns.values().cloned().map(Setting::Tracked))
             .chain(rate_limits.map(|(principal, per_second)| Setting::RateLimit { principal, per_second }))
+            .chain(self.metrics_key.map(Setting::MetricsKey))
+            .chain(self.is_dapr_app_id_required.then_some(Setting::DaprAppIdRequired))
             .collect()
     }
 
@@ -78,6 +90,10 @@ impl Model {
             ChangeSetting::Remove(Setting::RateLimit { principal, .. }) => {
                 self.rate_limits.remove(principal);
             }
+            ChangeSetting::Set(Setting::MetricsKey(key)) => self.metrics_key = self.metrics_key.or(Some(*key)),
+            ChangeSetting::Remove(Setting::MetricsKey(_)) => self.metrics_key = None,
+            ChangeSetting::Set(Setting::DaprAppIdRequired) => self.is_dapr_app_id_required = true,
+            ChangeSetting::Remove(Setting::DaprAppIdRequired) => self.is_dapr_app_id_required = false,
         }
         Outcome::Done
     }

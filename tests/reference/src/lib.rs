@@ -37,11 +37,11 @@ mod views;
 pub use queue::{are_compatible, is_compatible};
 
 use leasehold_state_machine::{
-    Batch, Bounds, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS, LEVEL_CHANGE_LIMITS,
-    LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES,
-    LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
-    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime, Mode, Operation, Outcome,
-    RedisMove, Rejection, Revision,
+    Batch, Bounds, ChangeSetting, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
+    LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD,
+    LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS,
+    LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime,
+    Mode, Operation, Outcome, RedisMove, Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,6 +76,8 @@ pub struct Model {
     /// By namespace and user.
     redis_moves: BTreeMap<(String, String), RedisMove>,
     rate_limits: BTreeMap<String, u32>,
+    metrics_key: Option<[u8; 32]>,
+    is_dapr_app_id_required: bool,
     tracking: tracking::Tracking,
     access: access::AccessTable,
     /// The sender of the command being applied.
@@ -113,6 +115,8 @@ impl Model {
             redis_databases: BTreeMap::new(),
             redis_moves: BTreeMap::new(),
             rate_limits: BTreeMap::new(),
+            metrics_key: None,
+            is_dapr_app_id_required: false,
             tracking: tracking::Tracking::default(),
             access: access::AccessTable::default(),
             sender: access::ClientIdentity::Anonymous,
@@ -270,7 +274,10 @@ fn required_level(operation: &Operation) -> u32 {
         Operation::RaiseTokens { .. } => return LEVEL_RAISE_TOKENS,
         Operation::ShortenGracePeriod(_) => return LEVEL_SHORTEN_GRACE_PERIOD,
         Operation::UpdateGrant(_) | Operation::DeleteLatch(_) => return LEVEL_GRANT_UPDATES,
-        Operation::ChangeSetting(_) | Operation::SetWallClock { .. } => return LEVEL_SETTINGS,
+        Operation::ChangeSetting(ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) => {
+            return change_setting::level_of(setting);
+        }
+        Operation::SetWallClock { .. } => return LEVEL_SETTINGS,
     };
     if needs_level_2 { 2 } else { 1 }
 }

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_RESTORE, LEVEL_SETTINGS, Limit,
-    LimitChangeOutcome, Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
+    BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_RESTORE, Limit, LimitChangeOutcome,
+    Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
 };
 
 use crate::validate::is_invalid_text;
@@ -46,7 +46,7 @@ impl Model {
             }
             self.access.import_entries(&command.access_entries, command.token_required, self.now);
             for setting in &command.settings {
-                self.level = self.level.max(LEVEL_SETTINGS);
+                self.level = self.level.max(crate::change_setting::level_of(setting));
                 self.change_setting(&ChangeSetting::Set(setting.clone()));
             }
             for state in &command.pattern_states {

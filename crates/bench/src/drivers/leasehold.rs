@@ -25,7 +25,8 @@ pub(crate) struct Leasehold {
 impl Leasehold {
     /// Starts the nodes. If `with_all_apis` is set, they also serve Dapr's lock API and the Redis protocol.
     pub(crate) async fn start(dir: &Path, with_all_apis: bool) -> Result<Self, Failure> {
-        let flags: &[&str] = if with_all_apis { &["--dapr-store", DAPR_STORE] } else { &[] };
+        let flags: &[&str] =
+            if with_all_apis { &["--dapr-store", DAPR_STORE, "--dapr-app-id", "default"] } else { &[] };
         let cluster = launch_cluster(Some(dir), with_all_apis, flags, &Dialer::tcp()).await?;
         Ok(Self { cluster, secret: None })
     }

@@ -4,11 +4,11 @@ use leasehold_proto::v1::access_service_client::AccessServiceClient;
 use leasehold_proto::v1::change_access_request::Change;
 use leasehold_proto::v1::{
     AccessEntry, ChangeAccessRequest, GetAccessVersionRequest, ListAccessRequest, ListAccessResponse,
-    ListPrincipalLocksRequest, PrincipalLock,
+    ListPasswordlessRequest, ListPrincipalLocksRequest, PrincipalLock,
 };
 use tonic::Code;
 
-use super::cluster::{CallKind, call_with_failover};
+use super::cluster::{CallKind, call_with_failover, default_if_unsupported};
 use crate::connection::backoff::Backoff;
 use crate::error::Error;
 use crate::options::ClientOptions;
@@ -51,6 +51,13 @@ pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result
         }
         page_token = page.next_page_token;
     }
+}
+
+/// Returns the namespaces in which Redis clients can lock without a password. Older nodes report none.
+pub async fn passwordless_namespaces(options: &ClientOptions) -> Result<Vec<String>, Error> {
+    let call =
+        |channel| async { AccessServiceClient::new(channel).list_passwordless(ListPasswordlessRequest {}).await };
+    Ok(default_if_unsupported(call_with_failover(options, CallKind::Read, call).await)?.namespaces)
 }
 
 /// Changes access rights, and returns the resulting entry, if any. Requires format level 3. If the outcome is unknown,

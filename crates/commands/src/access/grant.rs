@@ -4,17 +4,17 @@ use std::path::{Path, PathBuf};
 
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{Format, print_notice, sanitize};
+use leasehold_cli_support::output::{Format, print_notice, sanitize, shell_quote};
 use leasehold_cli_support::private_file;
-use leasehold_client::{AccessChange, AccessRole, GrantAccess};
+use leasehold_client::{AccessChange, AccessRole, ClientOptions, Error, GrantAccess, passwordless_namespaces};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::token::AccessToken;
 use serde_json::json;
 
 use super::client_settings::ClientSettings;
 use super::parse::{self, NamespacePatterns, Role, lenient_enum};
-use super::{change_access, print_token, register_token};
-use crate::print_result;
+use super::{change_access, list_access, print_token, register_token};
+use crate::{diagnose, print_result};
 
 /// A shell command that prints a token in the format of [`AccessToken::generate`].
 const GENERATE_COMMAND: &str = "echo lht_$(openssl rand -base64 32 | tr +/ -_ | tr -d =)";
@@ -31,6 +31,10 @@ pub struct GrantArgs {
     /// Role to grant in the selected namespaces
     #[arg(long, default_value = "use", ignore_case = true, value_parser = lenient_enum::<Role>())]
     role: Role,
+    /// Confirm that no Redis client will use the token. Needed if Redis clients without a password are admitted, and
+    /// the token does not cover their namespace
+    #[arg(long)]
+    not_for_redis: bool,
     #[command(flatten)]
     token: TokenArgs,
     #[command(flatten)]
@@ -53,13 +57,46 @@ pub(super) struct TokenArgs {
 }
 
 pub(crate) async fn run(args: GrantArgs) -> Result<Exit, Failure> {
-    let GrantArgs { name, namespaces, role, token, connection, output } = args;
+    let GrantArgs { name, namespaces, role, not_for_redis, token, connection, output } = args;
     let namespaces: Vec<String> = namespaces.into_iter().flat_map(|NamespacePatterns(patterns)| patterns).collect();
+    // A reader takes no locks, so it cannot split one.
+    if !not_for_redis && AccessRole::from(role) != AccessRole::Read {
+        check_redis_namespace(&connection.client_options(), &name, &namespaces).await?;
+    }
     let grant = |token_sha256| {
         let (name, namespaces, role) = (name.clone(), namespaces.clone(), AccessRole::from(role).into());
         AccessChange::Grant(GrantAccess { name, token_sha256, role, namespaces })
     };
     token.issue(&name, &namespaces, &connection, output.output, grant).await
+}
+
+/// Rejects a token that would move Redis clients to another namespace once they use it as their password. During that
+/// rollout, a replica with the token and one without would both get the same key.
+async fn check_redis_namespace(options: &ClientOptions, name: &str, patterns: &[String]) -> Result<(), Failure> {
+    let is_covered = |namespace: &str| {
+        let covers =
+            |pattern: &String| pattern.strip_suffix('*').map_or(pattern == namespace, |it| namespace.starts_with(it));
+        patterns.iter().any(covers)
+    };
+    let passwordless = match passwordless_namespaces(options).await {
+        // The grant is denied too. Send it, so that the audit log records what was attempted.
+        Err(Error::Refused { reason, .. }) if ["PermissionDenied", "Unauthenticated"].contains(&reason.as_str()) => {
+            return Ok(());
+        }
+        result => diagnose(options, result).await?,
+    };
+    let Some(namespace) = passwordless.iter().find(|namespace| !is_covered(namespace)) else { return Ok(()) };
+    // For an existing principal, the command issues nothing: it changes nothing or fails.
+    if list_access(options).await?.entries.iter().any(|entry| entry.name == name) {
+        return Ok(());
+    }
+    let wider = shell_quote(&sanitize(&format!("{},{namespace}", patterns.join(","))));
+    let message = format!(
+        "no token was issued: Redis clients without a password lock in the namespace {namespace:?}, and this token \
+         would move them to another, so old and new replicas could hold the same key\n\
+         To keep their locks in place, use --namespace {wider}. If no Redis client will use the token, add --not-for-redis"
+    );
+    Err(Failure::new(Exit::Rejected, message))
 }
 
 impl TokenArgs {

@@ -38,7 +38,7 @@ async fn run_command(args: DemoArgs) -> Result<Exit, Failure> {
     let mut signals = Signals::for_termination()?;
     let secure_demo = if args.secure { Some(SecureDemo::new()?) } else { None };
     // The nodes serve a Dapr store, so that the user can try it after the demo.
-    let mut node_flags = vec!["--dapr-store", DEMO_STORE_NAME];
+    let mut node_flags = vec!["--dapr-store", DEMO_STORE_NAME, "--dapr-app-id", "default"];
     node_flags.extend(secure_demo.iter().flat_map(|secure_demo| ["--secret-file", secure_demo.secret_path()]));
     let (dir_prefix, ports) = ("leasehold-demo-", Ports::PreferDefault);
     let options = LocalClusterOptions { dir_prefix, ports, node_flags: &node_flags, ..Default::default() };

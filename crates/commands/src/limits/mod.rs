@@ -11,6 +11,7 @@ use leasehold_platform::settings;
 use serde::Serialize;
 
 use self::text::{cli_name, humanize_error, value_text};
+use super::metrics_labels::{self, WithLabelsJson};
 use super::{diagnose, print_result};
 
 /// The variable that selects the namespace for other subcommands. `limits set` ignores it and changes all namespaces
@@ -97,8 +98,12 @@ pub(super) async fn get(args: LimitsGetArgs) -> Result<Exit, Failure> {
     let namespace = args.namespace.or(args.by_flag);
     let limits = diagnose(&options, leasehold_client::limits(&options, namespace.as_deref()).await).await?.limits;
     let json = limits.iter().map(|info| LimitJson::new(info, None)).collect();
-    print_result(args.output.output, &LimitsJson { namespace: namespace.as_deref(), limits: json }, || {
+    let mut labels = diagnose(&options, leasehold_client::metrics_labels(&options, namespace.as_deref()).await).await?;
+    labels.retain(|label| label.name.is_empty());
+    let json = WithLabelsJson::new(LimitsJson { namespace: namespace.as_deref(), limits: json }, &labels);
+    print_result(args.output.output, &json, || {
         output::print_table(["LIMIT", "VALUE", "IN USE", "DEFAULT", "RANGE"], limits.iter().map(limit_row));
+        metrics_labels::print_table(&labels);
     })?;
     Ok(Exit::Ok)
 }

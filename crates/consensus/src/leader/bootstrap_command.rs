@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ChangeAccess, ClusterId, Command, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, Limits, Operation,
-    Principal, RAISED_COUNTER_MAX, RestoreCluster, Setting, codec,
+    BootstrapCluster, ChangeAccess, ChangeSetting, ClusterId, Command, LEVEL_DAPR_APP_IDS, LEVEL_PATTERN_STATES,
+    LEVEL_RAISE_COUNTERS, Limits, Operation, Principal, RAISED_COUNTER_MAX, RestoreCluster, Setting, codec,
 };
 
 use crate::apply::published::PublishedState;
@@ -79,9 +79,14 @@ impl BootstrapCommand {
         }
         let operation = build_operation(restore.as_deref(), cluster, unix, level, self.drift_max_ppm);
         let mut commands = vec![Command::new(operation.map_err(|error| error.to_string())?)];
-        // A backup has its own setting, which the clients of the lost cluster rely on.
-        if self.requires_tokens && restore.is_none_or(|restore| restore.backup.is_none()) {
+        // A backup has its own settings, which the clients of the lost cluster rely on.
+        let has_backup = restore.is_some_and(|restore| restore.backup.is_some());
+        if self.requires_tokens && !has_backup {
             let require = Command::new(Operation::ChangeAccess(ChangeAccess::RequireToken { enabled: true }));
+            commands.push(Command { principal: Some(Principal::ClusterSecret.to_text()), ..require });
+        }
+        if !has_backup && level >= LEVEL_DAPR_APP_IDS {
+            let require = Command::new(Operation::ChangeSetting(ChangeSetting::Set(Setting::DaprAppIdRequired)));
             commands.push(Command { principal: Some(Principal::ClusterSecret.to_text()), ..require });
         }
         Ok(commands)

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, LEVEL_RESTORE, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove,
+    AccessEntry, ClusterId, LEVEL_RESTORE, LEVEL_SETTINGS, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove,
     ReplacedCluster, Role, Setting, StateMachine, TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
@@ -18,8 +18,9 @@ use crate::types::NodeNumber;
 const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
 const CHECKSUM_PREFIX: &str = "\n# Checksum ";
 /// The format version. Increment it for each new section, which an older build would not restore.
-const FORMAT: u32 = 3;
+const FORMAT: u32 = 4;
 /// A backup gets the lowest version that has all its sections, so that older builds can restore it.
+const FORMAT_WITHOUT_NODE_SETTINGS: u32 = 3;
 const FORMAT_WITHOUT_REDIS_MOVES: u32 = 2;
 const FORMAT_WITHOUT_SETTINGS: u32 = 1;
 
@@ -120,6 +121,8 @@ enum SavedSetting {
     RedisDatabase { database: u32, namespace: String },
     Tracked(SavedPattern),
     RateLimit { principal: String, per_second: u32 },
+    MetricsKey { key: [u8; 32] },
+    DaprAppIdRequired,
 }
 
 /// A pattern with its entry of [`Backup::pattern_states`]. Older builds ignore unknown fields here, so they can still
@@ -259,9 +262,10 @@ impl Backup {
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
         let content = BackupFile {
             format: match (self.redis_moves.is_empty(), self.settings.is_empty()) {
+                _ if self.settings.iter().any(|setting| setting.required_level() > LEVEL_SETTINGS) => FORMAT,
                 (true, true) => FORMAT_WITHOUT_SETTINGS,
                 (true, false) => FORMAT_WITHOUT_REDIS_MOVES,
-                (false, _) => FORMAT,
+                (false, _) => FORMAT_WITHOUT_NODE_SETTINGS,
             },
             redis_moves: self.redis_moves.clone(),
             cluster: self.cluster.to_string(),
@@ -375,6 +379,8 @@ impl SavedSetting {
                 Self::Tracked(SavedPattern { options, delegated: is_delegated, locks })
             }
             Setting::RateLimit { principal, per_second } => Self::RateLimit { principal, per_second },
+            Setting::MetricsKey(key) => Self::MetricsKey { key },
+            Setting::DaprAppIdRequired => Self::DaprAppIdRequired,
         }
     }
 
@@ -390,6 +396,8 @@ impl SavedSetting {
             Self::RedisDatabase { database, namespace } => Setting::RedisDatabase { database, namespace },
             Self::Tracked(saved) => Setting::Tracked(saved.options),
             Self::RateLimit { principal, per_second } => Setting::RateLimit { principal, per_second },
+            Self::MetricsKey { key } => Setting::MetricsKey(key),
+            Self::DaprAppIdRequired => Setting::DaprAppIdRequired,
         }
     }
 }
@@ -460,6 +468,15 @@ mod tests {
     }
 
     #[test]
+    fn backup_keeps_the_settings_of_nodes_in_a_newer_format() {
+        let mut backup = sample_backup();
+        backup.settings.extend([Setting::MetricsKey([7; 32]), Setting::DaprAppIdRequired]);
+        let text = backup.to_text();
+        assert!(text.contains("format = 4"), "{text}");
+        assert_eq!(Backup::parse(&text), Ok(backup));
+    }
+
+    #[test]
     fn backup_round_trips_as_readable_toml() {
         let text = sample_backup().to_text();
         assert_eq!(Backup::parse(&text), Ok(sample_backup()), "{text}");
@@ -506,8 +523,8 @@ mod tests {
             let content = content.rsplit_once(CHECKSUM_PREFIX).unwrap().0.to_owned();
             format!("{content}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(content.as_bytes()))
         };
-        let newer = signed(text.replace("format = 2", "format = 4\nmore = []"));
-        assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 4 });
+        let newer = signed(text.replace("format = 2", "format = 5\nmore = []"));
+        assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 5 });
         let wrong = signed(text.replace("leases_max = 77", "leases_max = 0"));
         assert!(matches!(other(&wrong), BackupError::Malformed(why) if why.contains("leases_max is 0")));
     }

@@ -162,6 +162,8 @@ impl AuditGuard {
                         let per_second = is_set.then_some(per_second);
                         info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, name, per_second, result, why, left_out);
                     }
+                    // No call can change these.
+                    Setting::MetricsKey(_) | Setting::DaprAppIdRequired => {}
                 }
             }
             AuditAction::SetRedisMove(RedisMove { namespace, user, owner, is_closed, .. }, token_min) => {

@@ -36,10 +36,12 @@ mod lease;
 mod limits;
 mod list_scope;
 mod memory;
+mod metrics_labels;
 mod node_health;
 mod orphans;
 mod owner_overrides;
 mod pages;
+mod passwordless;
 mod peer_queries;
 mod principal_locks;
 mod quotas;
@@ -130,6 +132,8 @@ pub(crate) struct CallHandler {
     cancel_queue: CancelQueue,
     renewal_batcher: RenewalBatcher,
     passwords: PasswordRegistry,
+    /// Locked while this node proposes its key for the opaque labels.
+    metrics_key_proposal: tokio::sync::Mutex<()>,
     pub(crate) redis_assignments: Mutex<AssignmentTable>,
     redis_rejections: Mutex<RejectionTable>,
     activity: Mutex<Activity>,
@@ -184,6 +188,7 @@ impl CallHandler {
             cancel_queue,
             renewal_batcher,
             passwords,
+            metrics_key_proposal: tokio::sync::Mutex::default(),
             redis_assignments: Mutex::default(),
             redis_rejections: Mutex::default(),
             activity: Mutex::new(Activity::new(&activity_hasher, started_at)),

@@ -16,6 +16,8 @@ use crate::activity::FailedTriesReport;
 pub(super) const REDIS_REJECTIONS: &[u8] = b"redis-rejections";
 /// The name is followed by an `AssignmentTable`, and the response is another.
 pub(super) const REDIS_ASSIGNMENTS: &[u8] = b"redis-assignments:";
+/// The response is a `ListPasswordlessResponse`.
+pub(super) const PASSWORDLESS: &[u8] = b"passwordless";
 /// The response is a `TopReport`.
 pub(super) const TOP: &[u8] = b"top";
 /// The response is a `TrendsReport`.
@@ -33,6 +35,7 @@ impl CallHandler {
             let calls = calls.upgrade().ok_or(PeerQueryError::Unreachable)?;
             match request {
                 REDIS_REJECTIONS => Ok(calls.local_redis_rejections().encode_to_vec()),
+                PASSWORDLESS => Ok(calls.local_passwordless().encode_to_vec()),
                 TOP => Ok(calls.local_top().encode_to_vec()),
                 TRENDS => Ok(calls.local_trends().encode_to_vec()),
                 LATENCY => Ok(calls.local_latency().encode_to_vec()),

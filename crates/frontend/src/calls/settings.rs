@@ -32,8 +32,9 @@ impl CallHandler {
                 client.check_role(&state, Role::Read, namespace).is_ok()
             }
             Setting::RateLimit { .. } => client.check_role(&state, Role::Admin, ALL_NAMESPACES).is_ok(),
+            Setting::MetricsKey(_) | Setting::DaprAppIdRequired => false,
         };
-        let settings = state.settings().iter().filter(is_readable).map(convert::setting).collect();
+        let settings = state.settings().iter().filter(is_readable).filter_map(convert::setting).collect();
         Ok(v1::ListSettingsResponse { settings })
     }
 
@@ -46,9 +47,9 @@ impl CallHandler {
         self.check_health()?;
         let mut change = validate::setting_change(message)?;
         self.read_barrier(time).await?;
-        let previous = self.complete_setting_change(&mut change).as_ref().map(convert::setting);
+        let previous = self.complete_setting_change(&mut change).as_ref().and_then(convert::setting);
         let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &change;
-        let response = v1::ChangeSettingResponse { setting: Some(convert::setting(setting)), previous };
+        let response = v1::ChangeSettingResponse { setting: convert::setting(setting), previous };
         let audit = self.begin_audit(client, AuditAction::ChangeSetting(change.clone()));
         let changed = async {
             let namespace = match &change {

@@ -4,15 +4,17 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::setting::Kind;
 use leasehold_state_machine::{Setting, TrackedPattern};
 
-pub(crate) fn setting(setting: &Setting) -> v1::Setting {
+/// Returns `None` for a setting that only nodes use.
+pub(crate) fn setting(setting: &Setting) -> Option<v1::Setting> {
     let kind = match setting.clone() {
         Setting::RedisDatabase { database, namespace } => {
             Kind::RedisDatabase(v1::RedisDatabase { database, namespace })
         }
         Setting::Tracked(pattern) => Kind::Tracked(tracked_pattern(&pattern)),
         Setting::RateLimit { principal, per_second } => Kind::RateLimit(v1::RateLimit { principal, per_second }),
+        Setting::MetricsKey(_) | Setting::DaprAppIdRequired => return None,
     };
-    v1::Setting { kind: Some(kind) }
+    Some(v1::Setting { kind: Some(kind) })
 }
 
 pub(crate) fn tracked_pattern(tracked: &TrackedPattern) -> v1::TrackedPattern {

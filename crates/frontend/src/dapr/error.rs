@@ -38,6 +38,8 @@ pub(crate) enum LockFailure {
     ContainsSeparator,
     /// The store requires an app id, and the call has none.
     MissingAppId { origin: AppIdSource },
+    /// Like `MissingAppId`, for the store of the setting `dapr-store`.
+    AppIdNotSet,
     /// The app id cannot be used as part of a lock name.
     InvalidAppId { origin: AppIdSource, problem: String },
     /// A field exceeds a limit.
@@ -70,6 +72,11 @@ impl LockFailure {
                     AppIdSource::Fixed => "set dapr.stores.app-id",
                 };
                 format!("this call has no app-id, which the store needs to isolate applications: {hint}")
+            }
+            Self::AppIdNotSet => {
+                "this call has no app-id, which is part of the lock name: send the dapr-app-id header, \
+                 or set dapr-app-id on all nodes to the app id of the application's sidecars"
+                    .to_owned()
             }
             Self::InvalidAppId { origin, problem } => format!("the app-id from the {origin} {problem}"),
             Self::InvalidField { field, problem } => format!("{field} {problem}"),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use leasehold_consensus::SubmitError;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::{dapr, v1};
-use leasehold_state_machine::{Limit, Principal};
+use leasehold_state_machine::{Limit, Principal, Rejection};
 
 use super::client::DaprClient;
 use super::error::{DaprError, LockFailure, quote_truncated};
@@ -93,7 +93,7 @@ impl DaprLocks {
         let expiry = u64::try_from(expiry_in_seconds).ok().filter(|seconds| *seconds > 0);
         let expiry = expiry.ok_or_else(|| DaprError::ExpiryNotPositive { store: quote_truncated(&store_name) })?;
         let store = self.validate_and_find_store(&store_name, &resource_id, &lock_owner)?;
-        let app = client.app_id(store).map_err(DaprError::TryLockFailed)?;
+        let app = self.app_id(client, store, time).await.map_err(DaprError::TryLockFailed)?;
         let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::TryLockFailed)?;
         let message = v1::AcquireRequest {
             namespace: store.namespace.clone(),
@@ -126,7 +126,7 @@ impl DaprLocks {
         client.identity.count_if_anonymous();
         let dapr::UnlockRequest { store_name, resource_id, lock_owner } = request;
         let store = self.validate_and_find_store(&store_name, &resource_id, &lock_owner)?;
-        let app = client.app_id(store).map_err(DaprError::UnlockFailed)?;
+        let app = self.app_id(client, store, time).await.map_err(DaprError::UnlockFailed)?;
         let name = lock_name(store, app.as_deref(), &resource_id).map_err(DaprError::UnlockFailed)?;
         let (length, max) = (lock_owner.len(), validate::limit_upper_bound(Limit::OwnerBytesMax));
         if length > max as usize {
@@ -137,6 +137,32 @@ impl DaprLocks {
         unlocked.map_err(|error| DaprError::UnlockFailed(LockFailure::Call(error)))
     }
 
+    /// Returns the app id under which the client locks.
+    ///
+    /// A sidecar puts its application's id into the lock name, and an SDK that connects directly sends none. With an
+    /// assumed id, a replica with a sidecar and one without would both get the lock.
+    async fn app_id(
+        &self,
+        client: &DaprClient,
+        store: &DaprStore,
+        time: CallTiming,
+    ) -> Result<Option<String>, LockFailure> {
+        if store.is_app_id_assumed && client.validated_header_app_id()?.is_none() {
+            // The first entry decides, so a node that has applied it agrees with all others.
+            if self.calls.node().state().cluster().is_none() {
+                self.calls.read_barrier(time).await.map_err(LockFailure::Call)?;
+            }
+            let state = self.calls.node().state();
+            if state.cluster().is_none() {
+                return Err(LockFailure::Call(Rejection::NotBootstrapped.into()));
+            }
+            if state.is_dapr_app_id_required() {
+                return Err(LockFailure::AppIdNotSet);
+            }
+        }
+        client.app_id(store)
+    }
+
     /// Returns the stores configured on this node and the client's effective app id.
     pub(super) fn metadata(&self, client: &DaprClient) -> dapr::GetMetadataResponse {
         let component = |store: &DaprStore| dapr::RegisteredComponents {
@@ -145,7 +171,9 @@ impl DaprLocks {
             version: COMPONENT_VERSION.into(),
             capabilities: Vec::new(),
         };
-        let store_app_id = self.options.stores.first().and_then(|store| client.app_id(store).ok().flatten());
+        let is_required = self.calls.node().state().is_dapr_app_id_required();
+        let store = self.options.stores.first().filter(|store| !(store.is_app_id_assumed && is_required));
+        let store_app_id = store.and_then(|store| client.app_id(store).ok().flatten());
         let app_id = store_app_id.or_else(|| client.validated_header_app_id().ok().flatten());
         dapr::GetMetadataResponse {
             id: app_id.unwrap_or_else(|| "leasehold".into()),

@@ -13,6 +13,8 @@ impl AccessService for GrpcHandler {
         list_locks(v1::ListPrincipalLocksRequest) -> v1::ListPrincipalLocksResponse = list_principal_locks,
             audit_denial_as "list_principal_locks";
         get_version(v1::GetAccessVersionRequest) -> v1::GetAccessVersionResponse = get_access_version;
+        list_passwordless(v1::ListPasswordlessRequest) -> v1::ListPasswordlessResponse = list_passwordless,
+            audit_denial_as "list_passwordless";
         change(v1::ChangeAccessRequest) -> v1::ChangeAccessResponse = change_access;
     }
 }

@@ -51,6 +51,8 @@ impl ClusterService for GrpcHandler {
         set_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = set_redis_move;
         finish_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = finish_redis_move;
         list_tracked(v1::ListTrackedRequest) -> v1::ListTrackedResponse = list_tracked, audit_denial_as "list_tracked";
+        list_metrics_labels(v1::ListMetricsLabelsRequest) -> v1::ListMetricsLabelsResponse = list_metrics_labels,
+            audit_denial_as "list_metrics_labels";
         top(v1::TopRequest) -> v1::TopResponse = top, audit_denial_as "top";
         trends(v1::TrendsRequest) -> v1::TrendsResponse = trends, audit_denial_as "trends";
         latency(v1::LatencyRequest) -> v1::LatencyResponse = latency, audit_denial_as "latency";

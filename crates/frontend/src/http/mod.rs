@@ -8,17 +8,18 @@ pub(crate) mod v1;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{DefaultBodyLimit, State};
-use axum::http::StatusCode;
-use axum::http::header::CONTENT_TYPE;
+use axum::extract::{ConnectInfo, DefaultBodyLimit, State};
+use axum::http::header::{AUTHORIZATION, CONTENT_TYPE};
+use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
 use leasehold_consensus::{Node, Readiness, build_id};
-use leasehold_platform::net::TlsPolicy;
+use leasehold_platform::net::{PlaintextMode, TlsPolicy};
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
+use crate::accept::connections::Peer;
 use crate::calls::{CallHandler, NodeHealth};
 use crate::metrics::{limit_use, namespaces, node_metrics, tracked};
 use crate::options::FrontendOptions;
@@ -76,15 +77,26 @@ async fn readyz(State(state): State<RouterState>) -> impl IntoResponse {
     }
 }
 
-async fn serve_metrics(State(state): State<RouterState>) -> impl IntoResponse {
+/// Never rejects a token: a scrape that fails would silence every alert. A client without a valid one gets opaque labels.
+async fn serve_metrics(
+    State(state): State<RouterState>,
+    ConnectInfo(peer): ConnectInfo<Peer>,
+    mut headers: HeaderMap,
+) -> impl IntoResponse {
+    let requires_tls = state.security.as_ref().is_some_and(|security| security.plaintext == PlaintextMode::Rejected);
+    if requires_tls && !peer.tls_status.is_encrypted() {
+        headers.remove(AUTHORIZATION);
+    }
+    let client = v1::HttpClient::authenticate(peer, &headers, &state.calls).identity;
+    let names = state.calls.metrics_name_filter(client).await;
     let ready = state.health.readiness() == Readiness::Ready;
-    let text = node_metrics::render(&state.node, ready).await
-        + &limit_use::render(&state.node).await
+    let text = node_metrics::render(&state.node, ready, &names).await
+        + &limit_use::render(&state.node, &names).await
         + &node_metrics::render_tls_metrics(state.security.as_ref(), state.is_plaintext_exposed)
         + &node_metrics::render_access_metrics()
-        + &namespaces::render_oldest_holders(&state.node).await
-        + &namespaces::render_calls(&state.calls.call_totals(), state.metrics_principals)
-        + &tracked::render(&state.node, &state.calls.local_failed_tries());
+        + &namespaces::render_oldest_holders(&state.node, &names).await
+        + &namespaces::render_calls(&state.calls.call_totals(), state.metrics_principals, &names)
+        + &tracked::render(&state.node, &state.calls.local_failed_tries(), &names);
     ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }
 

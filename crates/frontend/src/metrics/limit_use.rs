@@ -3,11 +3,12 @@
 use leasehold_consensus::Node;
 use leasehold_state_machine::{Limit, NamespaceUsage};
 
+use super::names::NameFilter;
 use super::text::{MetricsText, label};
 
 const METRIC_NAME: &str = "leasehold_limit_use_ratio";
 /// Maximum number of namespaces in the metric. Clients create namespaces implicitly, so there can be millions.
-const REPORTED_NAMESPACES_MAX: usize = 50;
+pub(crate) const REPORTED_NAMESPACES_MAX: usize = 50;
 
 /// Returns up to `count` namespaces that are closest to their lease limit, fullest first. Considers only those for
 /// which `include` returns true.
@@ -40,16 +41,16 @@ fn usage_ratio(used: u64, max: u64) -> f64 {
 
 /// Renders the utilization metric directly. The global metrics recorder is not used, because it would keep reporting
 /// each namespace forever.
-pub(crate) async fn render(node: &Node) -> String {
+pub(crate) async fn render(node: &Node, names: &NameFilter<'_>) -> String {
     let cluster = node.state().cluster_usage();
     let fullest = fullest_namespaces(node, REPORTED_NAMESPACES_MAX, |_| true).await;
-    let sample = |namespace: &str, limit: &str, used, max| {
-        (format!("{},{}", label("namespace", namespace), label("limit", limit)), usage_ratio(used, max))
+    let sample = |namespace: String, limit: &str, used, max| {
+        (format!("{namespace},{}", label("limit", limit)), usage_ratio(used, max))
     };
-    let cluster = cluster.iter().map(|usage| sample("", usage.limit, usage.used, usage.max));
-    let fullest = fullest
-        .iter()
-        .map(|usage| sample(&usage.namespace, Limit::LeasesMax.name(), usage.lease_count, usage.leases_max));
+    let cluster = cluster.iter().map(|usage| sample(label("namespace", ""), usage.limit, usage.used, usage.max));
+    let fullest = fullest.iter().map(|usage| {
+        sample(names.namespace(&usage.namespace), Limit::LeasesMax.name(), usage.lease_count, usage.leases_max)
+    });
     let mut output = MetricsText::default();
     output.labeled(METRIC_NAME, "gauge", "Utilization of a limit, from 0 to 1", cluster.chain(fullest));
     output.0

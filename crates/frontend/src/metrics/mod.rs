@@ -4,6 +4,7 @@
 //! Names and labels are part of the public interface.
 
 pub(crate) mod limit_use;
+pub(crate) mod names;
 pub(crate) mod namespaces;
 pub(crate) mod node_metrics;
 mod text;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use leasehold_consensus::Node;
 use leasehold_state_machine::{ApplyStats, HOLD_BUCKETS_MS, NamespaceStats, STATS_NAMESPACES_MAX, WAIT_BUCKETS_MS};
 
+use super::names::NameFilter;
 use super::text::{MetricsText, duration_histogram, label, seconds};
 use crate::activity::{CallCounts, CallTotals, OTHER};
 
@@ -14,10 +15,11 @@ use crate::activity::{CallCounts, CallTotals, OTHER};
 const CHUNKS_PER_YIELD: usize = 8;
 
 /// Renders the calls that this node has served.
-pub(crate) fn render_calls(totals: &CallTotals, with_principals: bool) -> String {
+pub(crate) fn render_calls(totals: &CallTotals, with_principals: bool, names: &NameFilter<'_>) -> String {
     let mut output = MetricsText::default();
-    let namespaces = |count| samples("namespace", &totals.namespaces, count);
-    let principals = |count| samples("principal", if with_principals { &totals.principals } else { &[] }, count);
+    let namespaces = |count| samples(|name| names.namespace_or_other(name), &totals.namespaces, count);
+    let principals = if with_principals { &totals.principals[..] } else { &[] };
+    let principals = |count| samples(|name| label("principal", name), principals, count);
     let help = "Calls that this node has served, by namespace";
     output.labeled("leasehold_namespace_calls_total", "counter", help, namespaces(|counts| counts.calls));
     let help = "Failed try-locks and requests that had to queue, by namespace";
@@ -29,15 +31,19 @@ pub(crate) fn render_calls(totals: &CallTotals, with_principals: bool) -> String
     output.0
 }
 
-fn samples(key: &str, totals: &[(String, CallCounts)], count: fn(&CallCounts) -> u64) -> Vec<(String, u64)> {
-    totals.iter().map(|(name, counts)| (label(key, name), count(counts))).collect()
+fn samples(
+    to_label: impl Fn(&str) -> String,
+    totals: &[(String, CallCounts)],
+    count: fn(&CallCounts) -> u64,
+) -> Vec<(String, u64)> {
+    totals.iter().map(|(name, counts)| (to_label(name), count(counts))).collect()
 }
 
 /// Writes what this node has recorded as the leader.
-pub(super) fn write_apply_stats(output: &mut MetricsText, stats: &ApplyStats) {
+pub(super) fn write_apply_stats(output: &mut MetricsText, stats: &ApplyStats, names: &NameFilter<'_>) {
     let mut namespaces = stats.namespaces.clone();
     add_stats(namespaces.entry(OTHER.into()).or_default(), &stats.other_namespaces);
-    let series = || namespaces.iter().map(|(name, stats)| (label("namespace", name), stats));
+    let series = || namespaces.iter().map(|(name, stats)| (names.namespace_or_other(name), stats));
     let help = "Time that requests waited for locks, by namespace, measured on the leader; excludes immediate grants";
     let waits = series().map(|(label, stats)| (label, duration_histogram(&WAIT_BUCKETS_MS, &stats.waits)));
     output.histogram("leasehold_namespace_wait_seconds", help, waits);
@@ -58,7 +64,7 @@ fn add_stats(total: &mut NamespaceStats, part: &NamespaceStats) {
 }
 
 /// Scans all grants. The state is locked for one chunk at a time.
-pub(crate) async fn render_oldest_holders(node: &Node) -> String {
+pub(crate) async fn render_oldest_holders(node: &Node, names: &NameFilter<'_>) -> String {
     let mut oldest = OldestHolders::default();
     if super::is_up_to_date(node) {
         for chunk_index in 0.. {
@@ -72,7 +78,7 @@ pub(crate) async fn render_oldest_holders(node: &Node) -> String {
             }
         }
     }
-    oldest.render()
+    oldest.render(|name| names.namespace_or_other(name))
 }
 
 #[derive(Default)]
@@ -108,10 +114,10 @@ impl OldestHolders {
         }
     }
 
-    fn render(mut self) -> String {
+    fn render(mut self, to_label: impl Fn(&str) -> String) -> String {
         self.fold_youngest();
         self.ages_ms.extend(self.other_ms.map(|age_ms| (OTHER.into(), age_ms)));
-        let ages = self.ages_ms.iter().map(|(name, age_ms)| (label("namespace", name), seconds(*age_ms)));
+        let ages = self.ages_ms.iter().map(|(name, age_ms)| (to_label(name), seconds(*age_ms)));
         let (mut output, help) = (MetricsText::default(), "Age of the oldest current grant, by namespace");
         output.labeled("leasehold_namespace_oldest_holder_seconds", "gauge", help, ages);
         output.0
@@ -131,7 +137,7 @@ mod tests {
         }
         oldest.record(&"n0".into(), 900_000);
         oldest.record(&OTHER.into(), 5_000);
-        let text = oldest.render();
+        let text = oldest.render(|name| label("namespace", name));
         assert_eq!(text.matches("{namespace=").count(), STATS_NAMESPACES_MAX + 1);
         for sample in ["\"n0\"} 900\n", "\"n201\"} 201\n", "\"other\"} 200\n"] {
             assert!(text.contains(sample), "no {sample} in {text}");

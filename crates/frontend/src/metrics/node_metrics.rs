@@ -9,13 +9,14 @@ use leasehold_platform::memory;
 use leasehold_platform::net::TlsPolicy;
 use leasehold_state_machine::{OwningSide, WAIT_BUCKETS_MS};
 
+use super::names::NameFilter;
 use super::text::{MetricsText, duration_histogram};
 use super::{ANONYMOUS_CALLS, DENIED_CALLS, namespaces};
 
 /// Renders the node's metrics, followed by those recorded while serving clients.
-pub(crate) async fn render(node: &Node, ready: bool) -> String {
+pub(crate) async fn render(node: &Node, ready: bool, names: &NameFilter<'_>) -> String {
     let mut output = MetricsText::default();
-    output.write_all(&node.metrics().await, ready);
+    output.write_all(&node.metrics().await, ready, names);
     let help = "Age of the oldest waiting request";
     output.gauge("leasehold_longest_wait_seconds", help, longest_wait(node).await.as_secs_f64());
     let help =
@@ -78,7 +79,7 @@ pub(crate) fn render_access_metrics() -> String {
 }
 
 impl MetricsText {
-    fn write_all(&mut self, node: &NodeMetrics, ready: bool) {
+    fn write_all(&mut self, node: &NodeMetrics, ready: bool, names: &NameFilter<'_>) {
         self.gauge("leasehold_ready", "1 if this node is ready to serve calls", u8::from(ready));
         self.gauge("leasehold_is_leader", "1 if this node is the leader", u8::from(node.is_leader));
         self.gauge("leasehold_leads", "Legacy alias for leasehold_is_leader", u8::from(node.is_leader));
@@ -105,6 +106,7 @@ impl MetricsText {
         self.write_log(node);
         self.write_peer_links(node);
         self.write_state(node);
+        namespaces::write_apply_stats(self, &node.apply_stats, names);
         self.write_resources(node);
     }
 
@@ -164,7 +166,6 @@ impl MetricsText {
              immediate grants";
         let waits = duration_histogram(&WAIT_BUCKETS_MS, &node.apply_stats.waits);
         self.histogram("leasehold_lock_wait_seconds", help, [(String::new(), waits)]);
-        namespaces::write_apply_stats(self, &node.apply_stats);
     }
 
     fn write_resources(&mut self, node: &NodeMetrics) {

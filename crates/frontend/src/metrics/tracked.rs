@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use leasehold_consensus::Node;
 use leasehold_state_machine::TrackedLockView;
 
-use super::text::{MetricsText, label, seconds};
+use super::names::NameFilter;
+use super::text::{MetricsText, seconds};
 use crate::activity::FailedTries;
 
 /// The name, the help text and the value of a metric. A lock without a value has no series.
@@ -62,7 +63,7 @@ fn threshold(ms: u64) -> Option<f64> {
     (ms > 0).then(|| seconds(ms))
 }
 
-pub(crate) fn render(node: &Node, failed: &BTreeMap<(String, String), FailedTries>) -> String {
+pub(crate) fn render(node: &Node, failed: &BTreeMap<(String, String), FailedTries>, names: &NameFilter<'_>) -> String {
     let (mut locks, mut prefixes) = (Vec::new(), Vec::new());
     if super::is_up_to_date(node) {
         // Only copy while the state is locked. The number of tracked locks is bounded.
@@ -72,8 +73,8 @@ pub(crate) fn render(node: &Node, failed: &BTreeMap<(String, String), FailedTrie
         }));
         prefixes.extend(state.tracked_patterns().map(|(pattern, _, is_full)| (pattern.clone(), is_full)));
     }
-    let labels = |namespace: &str, key, name: &str| format!("{},{}", label("namespace", namespace), label(key, name));
-    let locks: Vec<_> = locks.iter().map(|(lock, values)| (labels(&lock.0, "lock", &lock.1), lock, values)).collect();
+    let locks: Vec<_> =
+        locks.iter().map(|(lock, values)| (names.lock(&lock.0, "lock", &lock.1), lock, values)).collect();
     let mut output = MetricsText::default();
     for (index, (name, help, _)) in LOCK_METRICS.into_iter().enumerate() {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
@@ -85,7 +86,7 @@ pub(crate) fn render(node: &Node, failed: &BTreeMap<(String, String), FailedTrie
     let full = prefixes
         .iter()
         .filter(|(pattern, _)| pattern.prefix().is_some() && !pattern.without_metrics)
-        .map(|(pattern, is_full)| (labels(&pattern.namespace, "pattern", &pattern.pattern), u8::from(*is_full)));
+        .map(|(pattern, is_full)| (names.lock(&pattern.namespace, "pattern", &pattern.pattern), u8::from(*is_full)));
     output.labeled("leasehold_tracked_prefix_full", "gauge", "1 if a prefix cannot track any more locks", full);
     output.0
 }

@@ -43,6 +43,9 @@ pub struct DaprStore {
     pub app_id_source: AppIdSource,
     /// The app id of every call if `app_id_source` is `Fixed`. Otherwise, the fallback for calls that provide none.
     pub app_id: Option<String>,
+    /// Whether `app_id` is only assumed, because the operator has set none. It then applies only in a cluster that was
+    /// formed before format level 9, whose clients may hold locks under it.
+    pub is_app_id_assumed: bool,
 }
 
 /// The part of a lock name between `lock||` and the resource id.
@@ -154,7 +157,7 @@ impl fmt::Display for AppIdSource {
 
 impl DaprStore {
     /// Creates a store for development. Its locks are in the `default` namespace, scoped by the app id that the client
-    /// sends.
+    /// sends, or else by `default`.
     #[must_use]
     pub fn with_dev_defaults(name: impl Into<String>) -> Self {
         Self {
@@ -163,6 +166,7 @@ impl DaprStore {
             key_prefix: KeyPrefix::AppId,
             app_id_source: AppIdSource::Header,
             app_id: Some("default".into()),
+            is_app_id_assumed: false,
         }
     }
 }
@@ -183,7 +187,7 @@ fn check_length(text: &str, bytes_max: usize) -> Result<(), String> {
 }
 
 /// Validates a part of a lock name: a store name, app id or key prefix.
-pub(crate) fn check_name_part(text: &str) -> Result<(), String> {
+pub fn check_name_part(text: &str) -> Result<(), String> {
     check_length(text, NAME_PART_BYTES_MAX)?;
     if text.chars().any(char::is_control) {
         return Err("must not contain control characters".into());

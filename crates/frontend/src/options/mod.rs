@@ -9,8 +9,10 @@ use leasehold_platform::net::TlsPolicy;
 use leasehold_platform::settings::Secret;
 use leasehold_state_machine::CALL_MS_MAX;
 
-pub use self::dapr::{AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix};
-pub(crate) use self::dapr::{SEPARATOR, check_name_part, lowercase_per_char};
+pub use self::dapr::{
+    AppIdSource, DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix, check_name_part,
+};
+pub(crate) use self::dapr::{SEPARATOR, lowercase_per_char};
 pub(crate) use self::redis::{DEFAULT_USER, PASSWORD_BYTES_MAX};
 pub use self::redis::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
 
@@ -75,7 +77,7 @@ pub struct FrontendOptions {
     pub http_port: u16,
     /// The Redis port to report in the cluster status, or 0 if Redis is disabled.
     pub redis_port: u16,
-    /// Whether `/metrics`, which needs no token, contains the names of principals.
+    /// Whether `/metrics` contains the names of principals, even without a token.
     pub metrics_principals: bool,
     /// A password that authorizes force-releases over HTTP while the cluster does not require tokens.
     pub console_password: Option<Secret>,

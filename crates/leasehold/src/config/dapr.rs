@@ -2,7 +2,9 @@
 
 use std::path::PathBuf;
 
-use leasehold_frontend::{DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix};
+use leasehold_frontend::{
+    DaprListener, DaprOptions, DaprOptionsError, DaprStore, DaprToken, KeyPrefix, check_name_part,
+};
 use leasehold_platform::settings::{Secret, display_path};
 use serde::Deserialize;
 
@@ -78,12 +80,29 @@ impl FileDapr {
     }
 
     /// Reads the token files, adds the store from `--dapr-store`, and validates the result.
-    pub(super) fn resolve(self, store: Option<String>, warnings: &mut Vec<String>) -> Result<DaprOptions, ConfigError> {
+    pub(super) fn resolve(
+        self,
+        store: Option<String>,
+        app_id: Option<String>,
+        warnings: &mut Vec<String>,
+    ) -> Result<DaprOptions, ConfigError> {
         let mut stores = Vec::with_capacity(self.stores.len() + 1);
         for (i, file) in self.stores.into_iter().enumerate() {
             stores.push(file.resolve(i, warnings)?);
         }
-        stores.extend(store.map(|store| DaprStore::with_dev_defaults(trim_name("dapr-store", store, warnings))));
+        let store = store.map(|store| DaprStore::with_dev_defaults(trim_name("dapr-store", store, warnings)));
+        match (store, app_id.map(|text| trim_name("dapr-app-id", text, warnings))) {
+            (Some(store), None) => stores.push(DaprStore { is_app_id_assumed: true, ..store }),
+            (Some(store), Some(app_id)) => {
+                check_name_part(&app_id).map_err(|problem| ConfigError::new("dapr-app-id", problem))?;
+                stores.push(DaprStore { app_id: Some(app_id), ..store });
+            }
+            (None, Some(_)) => {
+                let problem = "applies only to dapr-store: set that too, or use app-id in [[dapr.stores]]";
+                return Err(ConfigError::new("dapr-app-id", problem));
+            }
+            (None, None) => {}
+        }
         let mut tokens = Vec::with_capacity(self.tokens.len());
         let mut cleaned_tokens = Vec::new();
         for (i, token) in self.tokens.into_iter().enumerate() {
@@ -134,6 +153,7 @@ impl FileStore {
             key_prefix: self.key_prefix.map_or_else(KeyPrefix::default, KeyPrefix::from),
             app_id_source: from?.unwrap_or_default(),
             app_id: self.app_id.map(|text| clean("app-id", text)),
+            is_app_id_assumed: false,
         })
     }
 }
@@ -193,7 +213,7 @@ mod tests {
 
     fn parse_options(text: &str) -> Result<DaprOptions, String> {
         let file: FileDapr = toml::from_str(text).map_err(|error| error.to_string())?;
-        file.resolve(None, &mut Vec::new()).map_err(|error| error.to_string())
+        file.resolve(None, None, &mut Vec::new()).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -248,7 +268,8 @@ mod tests {
         let page = include_str!("../../../../docs/reference/http.md");
         let blocks = leasehold_markdown::code_blocks(page);
         let block = &blocks.iter().find(|block| block.language == "toml").unwrap().text;
-        let options = toml::from_str::<ExampleConfig>(block).unwrap().dapr.resolve(None, &mut Vec::new()).unwrap();
+        let options =
+            toml::from_str::<ExampleConfig>(block).unwrap().dapr.resolve(None, None, &mut Vec::new()).unwrap();
         assert_eq!((options.stores.len(), options.tokens.len(), options.listeners.len()), (1, 1, 1));
     }
 

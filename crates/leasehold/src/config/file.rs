@@ -49,6 +49,7 @@ pub(super) struct File {
     #[serde(default, deserialize_with = "lenient::keyword")]
     pub(super) log_format: Option<LogFormat>,
     pub(super) dapr_store: Option<String>,
+    pub(super) dapr_app_id: Option<String>,
     pub(super) secret_file: Option<PathBuf>,
     #[serde(default, deserialize_with = "lenient::keyword")]
     pub(super) plaintext: Option<PlaintextPolicy>,

@@ -99,6 +99,10 @@ pub(crate) struct ServeArgs {
     /// Serve a Dapr lock store with this name to all apps, in the namespace "default"
     #[arg(long, env = "LEASEHOLD_DAPR_STORE", value_name = "NAME")]
     pub(super) dapr_store: Option<String>,
+    /// App id for calls to dapr-store that send none, as the Dapr SDKs do. Use the one that the application's sidecars
+    /// have (default: reject such calls, or "default" in a cluster that was formed before format level 9)
+    #[arg(long, env = "LEASEHOLD_DAPR_APP_ID", value_name = "ID")]
+    pub(super) dapr_app_id: Option<String>,
     /// Highest format level to support, for rehearsing an upgrade (default: the highest this build supports)
     #[arg(long, env = "LEASEHOLD_LEVEL_MAX", value_name = "LEVEL")]
     pub(super) level_max: Option<u32>,

@@ -10,10 +10,11 @@ use toml::{Table, Value};
 use super::{ConfigError, Settings, read_file};
 
 /// The keys that apply to a local cluster. The others name addresses, files and members of a real one.
-const SHARED_KEYS: [&str; 9] = [
+const SHARED_KEYS: [&str; 10] = [
     "console-password",
     "console-password-file",
     "dapr",
+    "dapr-app-id",
     "dapr-store",
     "http-origins",
     "log-format",
@@ -48,6 +49,9 @@ impl LocalClusterConfig {
         }
         if frontend.dapr.stores.is_empty() {
             table.insert("dapr-store".to_owned(), Value::from(DEMO_STORE_NAME));
+        }
+        if table.contains_key("dapr-store") {
+            table.entry("dapr-app-id").or_insert_with(|| Value::from("default"));
         }
         Ok(Self { table, has_console_password: frontend.console_password.is_some(), warnings })
     }

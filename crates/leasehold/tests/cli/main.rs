@@ -33,6 +33,7 @@ mod lock_terminal;
 #[cfg(target_os = "linux")]
 mod lock_transparency;
 mod manual_answers;
+mod metrics_labels;
 mod min_hold_and_slots;
 mod nested_locks;
 mod not_found;
@@ -42,6 +43,7 @@ mod redis;
 mod redis_copy;
 mod redis_move;
 mod released;
+mod rollout;
 mod serve;
 mod settings;
 mod setup;

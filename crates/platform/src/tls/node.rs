@@ -125,6 +125,13 @@ impl NodeTls {
         self.reload_if_due().material.secret_names()
     }
 
+    /// Derives a key for `purpose` from the secret in use or, with a custom CA, from this node's private key. The
+    /// result reveals neither.
+    #[must_use]
+    pub fn derive_key(&self, purpose: &str) -> [u8; 32] {
+        self.reload_if_due().material.derive_key(purpose)
+    }
+
     /// Returns the current configuration, reloading it first if a reload is due.
     pub(crate) fn configs(&self) -> Arc<TlsConfigs> {
         Arc::clone(&self.reload_if_due().configs)

@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use sha2::{Digest as _, Sha256};
+
 use super::files::{self, CertificateFiles};
 use super::node::TlsConfigs;
 use super::secret::{ClusterSecret, read_secrets};
@@ -47,6 +49,15 @@ impl CertificateSource {
 }
 
 impl KeyMaterial {
+    /// See [`super::NodeTls::derive_key`].
+    pub(super) fn derive_key(&self, purpose: &str) -> [u8; 32] {
+        let private = match self {
+            Self::Secrets(secrets) => secrets.first().map(ClusterSecret::line).unwrap_or_default().into_bytes(),
+            Self::Files(files::PemContents([_, key, _])) => key.clone(),
+        };
+        Sha256::new().chain_update(purpose).chain_update([0]).chain_update(private).finalize().into()
+    }
+
     /// Returns the public names of the trusted secrets, starting with the one in use.
     pub(super) fn secret_names(&self) -> Vec<String> {
         match self {

@@ -2930,6 +2930,25 @@ pub struct TrackedLock {
     pub last_run_failed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListMetricsLabelsRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListMetricsLabelsResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub labels: ::prost::alloc::vec::Vec<MetricsLabel>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MetricsLabel {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub label: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopRequest {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
@@ -3561,6 +3580,32 @@ pub mod cluster_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.ClusterService", "ListTracked"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn list_metrics_labels(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListMetricsLabelsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMetricsLabelsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.ClusterService/ListMetricsLabels",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("leasehold.v1.ClusterService", "ListMetricsLabels"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn top(
             &mut self,
             request: impl tonic::IntoRequest<super::TopRequest>,
@@ -3736,6 +3781,13 @@ pub mod cluster_service_server {
             request: tonic::Request<super::ListTrackedRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListTrackedResponse>,
+            tonic::Status,
+        >;
+        async fn list_metrics_labels(
+            &self,
+            request: tonic::Request<super::ListMetricsLabelsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListMetricsLabelsResponse>,
             tonic::Status,
         >;
         async fn top(
@@ -4506,6 +4558,52 @@ pub mod cluster_service_server {
                     };
                     Box::pin(fut)
                 }
+                "/leasehold.v1.ClusterService/ListMetricsLabels" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListMetricsLabelsSvc<T: ClusterService>(pub Arc<T>);
+                    impl<
+                        T: ClusterService,
+                    > tonic::server::UnaryService<super::ListMetricsLabelsRequest>
+                    for ListMetricsLabelsSvc<T> {
+                        type Response = super::ListMetricsLabelsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListMetricsLabelsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as ClusterService>::list_metrics_labels(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListMetricsLabelsSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 "/leasehold.v1.ClusterService/Top" => {
                     #[allow(non_camel_case_types)]
                     struct TopSvc<T: ClusterService>(pub Arc<T>);
@@ -4828,6 +4926,13 @@ pub struct ChangeAccessResponse {
     #[prost(message, optional, tag = "1")]
     pub entry: ::core::option::Option<AccessEntry>,
 }
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPasswordlessRequest {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListPasswordlessResponse {
+    #[prost(string, repeated, tag = "1")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum AccessRole {
@@ -5036,6 +5141,32 @@ pub mod access_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.AccessService", "ListLocks"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn list_passwordless(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListPasswordlessRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPasswordlessResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.AccessService/ListPasswordless",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("leasehold.v1.AccessService", "ListPasswordless"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -5077,6 +5208,13 @@ pub mod access_service_server {
             request: tonic::Request<super::ListPrincipalLocksRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ListPrincipalLocksResponse>,
+            tonic::Status,
+        >;
+        async fn list_passwordless(
+            &self,
+            request: tonic::Request<super::ListPasswordlessRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListPasswordlessResponse>,
             tonic::Status,
         >;
     }
@@ -5321,6 +5459,52 @@ pub mod access_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListLocksSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.AccessService/ListPasswordless" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListPasswordlessSvc<T: AccessService>(pub Arc<T>);
+                    impl<
+                        T: AccessService,
+                    > tonic::server::UnaryService<super::ListPasswordlessRequest>
+                    for ListPasswordlessSvc<T> {
+                        type Response = super::ListPasswordlessResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListPasswordlessRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as AccessService>::list_passwordless(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListPasswordlessSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -38,6 +38,7 @@ impl StateMachine {
         }
         let mut stored = setting.clone();
         match (&mut stored, previous) {
+            (Setting::MetricsKey(_), Some(_)) => return Ok(()),
             (Setting::Tracked(new), Some(Setting::Tracked(old))) => new.since_unix_ms = old.since_unix_ms,
             // The leader maintains the wall clock only once it has applied this command.
             (Setting::Tracked(new), _) if self.wall_clock_offset_ms().is_none() => {
@@ -69,6 +70,7 @@ impl StateMachine {
                 }
                 ("rate_limits_max", RATE_LIMITS_MAX)
             }
+            Setting::MetricsKey(_) | Setting::DaprAppIdRequired => return Ok(()),
         };
         let count = self.settings().iter().filter(|other| discriminant(*other) == discriminant(setting)).count();
         if previous.is_none() && count >= max { Err(validate::limit_reached(limit, max as u64)) } else { Ok(()) }
@@ -122,12 +124,28 @@ impl StateMachine {
     /// Returns the number of new acquires per second that each node accepts from a principal, if it is limited.
     #[must_use]
     pub fn rate_limit(&self, name: &str) -> Option<u32> {
-        // Rate limits sort last, so this is cheap while there are none.
-        let mut limits = self.settings().iter().rev().map_while(|setting| match setting {
+        // Only two settings sort after the rate limits, so this is cheap while there are none.
+        let sorts_later = |setting: &&Setting| matches!(setting, Setting::MetricsKey(_) | Setting::DaprAppIdRequired);
+        let mut limits = self.settings().iter().rev().skip_while(sorts_later).map_while(|setting| match setting {
             Setting::RateLimit { principal, per_second } => Some((principal, *per_second)),
             _ => None,
         });
         limits.find_map(|(principal, per_second)| (principal == name).then_some(per_second))
+    }
+
+    /// Returns the key of [`Setting::MetricsKey`], if one is stored.
+    #[must_use]
+    pub fn metrics_key(&self) -> Option<[u8; 32]> {
+        self.settings().iter().rev().find_map(|setting| match setting {
+            Setting::MetricsKey(key) => Some(*key),
+            _ => None,
+        })
+    }
+
+    /// Returns whether the cluster has [`Setting::DaprAppIdRequired`].
+    #[must_use]
+    pub fn is_dapr_app_id_required(&self) -> bool {
+        self.settings().iter().rev().any(|setting| *setting == Setting::DaprAppIdRequired)
     }
 
     /// Returns all settings, sorted.

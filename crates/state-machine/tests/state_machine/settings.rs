@@ -59,3 +59,15 @@ fn restore_keeps_valid_settings_and_raises_the_level() {
     log.apply(0, Operation::Restore(RestoreCluster { settings, ..restore }));
     assert_eq!((log.machine.settings(), log.machine.level()), (&[mapping(1, "b")][..], LEVEL_SETTINGS));
 }
+
+#[test]
+fn first_metrics_key_stays_and_hides_no_rate_limit() {
+    let Operation::Restore(restore) = restore_operation() else { panic!("not a restore") };
+    let rate_limit = Setting::RateLimit { principal: "ann".into(), per_second: 3 };
+    let settings = vec![rate_limit, Setting::MetricsKey([1; 32]), Setting::DaprAppIdRequired];
+    let mut log = TestLog::empty(Bounds::default());
+    log.apply(0, Operation::Restore(RestoreCluster { settings, ..restore }));
+    log.apply(0, Operation::ChangeSetting(ChangeSetting::Set(Setting::MetricsKey([2; 32]))));
+    assert_eq!((log.machine.metrics_key(), log.machine.level()), (Some([1; 32]), LEVEL_METRICS_KEY));
+    assert_eq!((log.machine.rate_limit("ann"), log.machine.is_dapr_app_id_required()), (Some(3), true));
+}

@@ -17,8 +17,9 @@ pub fn tracking_step() -> impl Strategy<Value = Step> {
     let namespace = prop_oneof![30 => Just(NAMESPACES[0]), 5 => Just(NAMESPACES[1]), 1 => Just("")];
     let rate_limit = (select(PRINCIPALS), 0..4u32)
         .prop_map(|(principal, per_second)| Setting::RateLimit { principal: principal.into(), per_second });
-    let setting =
-        prop_oneof![6 => (namespace, select(PATTERNS), ms(), ms()).prop_map(tracked), 1 => rate_limit].boxed();
+    let of_nodes = select(vec![Setting::MetricsKey([1; 32]), Setting::MetricsKey([2; 32]), Setting::DaprAppIdRequired]);
+    let pattern = (namespace, select(PATTERNS), ms(), ms()).prop_map(tracked);
+    let setting = prop_oneof![6 => pattern, 1 => rate_limit, 1 => of_nodes].boxed();
     prop_oneof![
         4 => setting.clone().prop_map(ChangeSetting::Set).prop_map(Step::ChangeSetting),
         2 => setting.prop_map(ChangeSetting::Remove).prop_map(Step::ChangeSetting),

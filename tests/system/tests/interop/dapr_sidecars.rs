@@ -153,7 +153,7 @@ fn status_text(cluster: &Cluster) -> Result<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn default_app_id_beside_a_sidecar_is_reported_and_the_documented_store_agrees_with_it() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
-    let extra_args = vec!["--dapr-store".to_owned(), "lockstore".to_owned()];
+    let extra_args = ["--dapr-store", "lockstore", "--dapr-app-id", "default"].map(str::to_owned).to_vec();
     let cluster = Cluster::start(ClusterOptions { extra_args, ..options_with_redis() }).await?;
     ensure!(lock_both_ways(&cluster).await?);
     ensure!(status_text(&cluster)?.contains(WARNING), "{}", status_text(&cluster)?);

@@ -97,6 +97,13 @@ impl ClusterService for FakeClusterService {
         Err(Status::unimplemented("not used by any test"))
     }
 
+    async fn list_metrics_labels(
+        &self,
+        _: Request<v1::ListMetricsLabelsRequest>,
+    ) -> Result<Response<v1::ListMetricsLabelsResponse>, Status> {
+        Err(Status::unimplemented("not used by any test"))
+    }
+
     async fn top(&self, _: Request<v1::TopRequest>) -> Result<Response<v1::TopResponse>, Status> {
         Err(Status::unimplemented("not used by any test"))
     }

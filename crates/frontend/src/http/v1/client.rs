@@ -11,8 +11,8 @@ use crate::auth::{ClientContext, bearer_token, has_token_prefix, principal_for_t
 use crate::calls::CallHandler;
 use crate::metrics::Api;
 
-pub(super) struct HttpClient {
-    pub(super) identity: ClientContext,
+pub(crate) struct HttpClient {
+    pub(crate) identity: ClientContext,
     /// Whether the request carried the console password.
     pub(super) has_console_password: bool,
     /// Used to mark the client's connection as carrying a streaming response.
@@ -20,7 +20,7 @@ pub(super) struct HttpClient {
 }
 
 impl HttpClient {
-    pub(super) fn authenticate(peer: Peer, headers: &HeaderMap, calls: &CallHandler) -> Self {
+    pub(crate) fn authenticate(peer: Peer, headers: &HeaderMap, calls: &CallHandler) -> Self {
         let authorization = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
         // Some clients omit the `Bearer` scheme.
         let bare_token = || authorization.filter(|token| has_token_prefix(token));

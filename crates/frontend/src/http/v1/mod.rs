@@ -26,7 +26,7 @@ use axum::routing::any;
 use leasehold_consensus::clock::deadline_after;
 use serde::Serialize;
 
-use self::client::HttpClient;
+pub(super) use self::client::HttpClient;
 use self::error::HttpError;
 pub(crate) use self::error::forbidden_response;
 use self::event_cache::EventCache;

@@ -3,6 +3,7 @@
 mod anonymous;
 mod client;
 mod matrix;
+mod metrics;
 mod owner_overrides;
 mod probes;
 mod redaction;

@@ -257,6 +257,9 @@ impl Probe<'_> {
             "ListTracked" => {
                 client.call_grpc::<_, ()>(&method, v1::ListTrackedRequest { namespace, runs: 1 }).await.is_some()
             }
+            "ListMetricsLabels" => {
+                client.call_grpc::<_, ()>(&method, v1::ListMetricsLabelsRequest { namespace }).await.is_some()
+            }
             "Top" => client.call_grpc::<_, ()>(&method, v1::TopRequest { namespace, limit: 1 }).await.is_some(),
             "Backup" | "RaiseLevel" | "Trends" | "Latency" => client.call_grpc::<_, ()>(&method, ()).await.is_some(),
             "Init" => {
@@ -274,6 +277,9 @@ impl Probe<'_> {
             }
             "Access.List" => client.call_grpc::<_, ()>("AccessService/List", ()).await.is_some(),
             "Access.GetVersion" => client.call_grpc::<_, ()>("AccessService/GetVersion", ()).await.is_some(),
+            "Access.ListPasswordless" => {
+                client.call_grpc::<_, ()>("AccessService/ListPasswordless", ()).await.is_some()
+            }
             "Access.ListLocks" => {
                 let list = v1::ListPrincipalLocksRequest { principal: "other".into(), ..Default::default() };
                 client.call_grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
