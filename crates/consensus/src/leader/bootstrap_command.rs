@@ -85,7 +85,8 @@ impl BootstrapCommand {
             let require = Command::new(Operation::ChangeAccess(ChangeAccess::RequireToken { enabled: true }));
             commands.push(Command { principal: Some(Principal::ClusterSecret.to_text()), ..require });
         }
-        if !has_backup && level >= LEVEL_DAPR_APP_IDS {
+        // Even without a backup, a restored cluster has clients, which may rely on the Dapr app id `default`.
+        if !cluster.is_restored() && level >= LEVEL_DAPR_APP_IDS {
             let require = Command::new(Operation::ChangeSetting(ChangeSetting::Set(Setting::DaprAppIdRequired)));
             commands.push(Command { principal: Some(Principal::ClusterSecret.to_text()), ..require });
         }

@@ -41,6 +41,14 @@ fn upgraded_cluster_keeps_the_default_app_id() {
 }
 
 #[test]
+fn restore_without_a_backup_keeps_the_default_app_id() {
+    let cluster = Cluster::start_subset(1, 1, &["--dapr-store", "locks", "--bootstrap=false"]);
+    cluster.run(["cluster", "init", "--without-backup", "--grace-period", "0s"]).expect_success();
+    eventually("a grant", || dapr_lock(cluster.listen_addresses()[2], "", "a").contains(r#""success":"#));
+    assert_eq!(cluster.holder_count("lock||default||a"), 1);
+}
+
+#[test]
 fn invalid_dapr_app_id_is_rejected_by_name() {
     let dir = tempfile::tempdir().unwrap();
     let check = |flags: &[&str]| run(leasehold().args(["serve", "--check", "--data-dir"]).arg(dir.path()).args(flags));
