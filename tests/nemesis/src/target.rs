@@ -146,7 +146,7 @@ impl Target {
         argv.extend(["--listen".into(), spec.client_address()]);
         argv.extend(["--peer-listen".into(), format!("{address}:{}", spec.peer_port)]);
         argv.extend(["--http-listen".into(), format!("{address}:{}", spec.http_port)]);
-        argv.extend(["--peers".into(), spec.peers.clone(), "--bootstrap".into()]);
+        argv.extend(["--peers".into(), spec.peers.clone()]);
         if let Some((file, _)) = &self.encryption {
             argv.extend(["--secret-file".into(), file.display().to_string()]);
         } else {
@@ -188,10 +188,17 @@ impl Target {
         states.len() == 1
     }
 
+    /// Runs `cluster init` once. It fails while a node is still starting.
+    pub(super) async fn init(&self, nodes: &[NodeSpec]) -> Result<()> {
+        Ok(leasehold_client::init_cluster(&self.operator_options(nodes), None).await.map(drop)?)
+    }
+
+    fn operator_options(&self, nodes: &[NodeSpec]) -> ClientOptions {
+        ClientOptions { dialer: self.dialer(), ..ClientOptions::new(nodes.iter().map(NodeSpec::client_address)) }
+    }
+
     pub(super) async fn raise_level(&self, nodes: &[NodeSpec]) -> Result<()> {
-        let endpoints = nodes.iter().map(NodeSpec::client_address);
-        let options = ClientOptions { dialer: self.dialer(), ..ClientOptions::new(endpoints) };
-        Ok(leasehold_client::raise_level(&options, None).await.map(drop)?)
+        Ok(leasehold_client::raise_level(&self.operator_options(nodes), None).await.map(drop)?)
     }
 
     /// Returns the final state that each running node reports. Fields that are derived from the logs are left unset.

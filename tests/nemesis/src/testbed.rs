@@ -128,6 +128,10 @@ impl Testbed {
             testbed.start_node(id)?;
         }
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
+        while let Err(error) = testbed.target.init(&specs).await {
+            ensure!(!deadline.has_expired(), "init keeps failing: {error:#}");
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
         let formed = testbed.wait_for_convergence(&deadline).await;
         ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
         if !plan.start_at_first_level {

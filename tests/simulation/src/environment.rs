@@ -27,6 +27,7 @@ use super::disk::{CrashKind, DiskContents, DiskOptions, SimDisk};
 use super::forwarded_grants::ForwardedGrantCounter;
 use super::hold_client::{self, HoldClient};
 use super::host::{ClientHost, NodeHost, client_name, client_options, data_dir, node_name};
+use super::init;
 use super::links::{HostPair, LinkFault, LinkFaults};
 use super::monitor::Monitor;
 use super::operator::{self, Operator};
@@ -148,6 +149,10 @@ impl SimEnv<'_> {
             let level_max = if id == initial_node_count() { cluster_level } else { LEVEL_MAX };
             env.add_node(id, level_max, random);
         }
+        if options.waits_for_init() {
+            let init_options = env.client_options(random);
+            init::add_hosts(&mut env.sim, init_options, &env.monitor);
+        }
         // Use a separate generator, so that the seeds without access tokens are unaffected. At lower levels, a delayed
         // change of access can undo a later one.
         let mut access_random = StdRng::seed_from_u64(options.seed.reverse_bits());
@@ -208,6 +213,7 @@ impl SimEnv<'_> {
         let host = NodeHost {
             id,
             highest_peer_id: id.max(initial_node_count()),
+            bootstrap: !self.options.waits_for_init(),
             root_dir: self.root_dir.clone(),
             disk: disk.clone(),
             clock: HostClock {

@@ -69,6 +69,8 @@ pub(super) struct NodeHost {
     /// The highest node number in this node's peer list. Above those of the initial nodes for a node that joins the
     /// cluster later.
     pub(super) highest_peer_id: u64,
+    /// Whether the nodes form the cluster by themselves.
+    pub(super) bootstrap: bool,
     pub(super) root_dir: PathBuf,
     pub(super) disk: SimDisk,
     pub(super) clock: HostClock,
@@ -95,7 +97,8 @@ impl NodeHost {
     }
 
     async fn serve(self) -> Result<(), String> {
-        let Self { id, highest_peer_id, root_dir, disk, clock, tuning, format_level_max, topology, monitor } = self;
+        let Self { id, highest_peer_id, bootstrap, root_dir, disk, clock, tuning, format_level_max, topology, monitor } =
+            self;
         monitor.log(format_args!("node {id} starts"));
         let stringify = |error: &dyn std::fmt::Display| error.to_string();
         let address = |id| format!("{}:{PEER_PORT}", node_name(id));
@@ -105,7 +108,7 @@ impl NodeHost {
             peer_address: address(id),
             client_address: grpc_endpoint(id),
             peers: (1..=highest_peer_id).map(|id| (id, address(id))).collect(),
-            bootstrap: true,
+            bootstrap,
             join: id > initial_node_count(),
             level_max: format_level_max,
             rehearse_from: None,

@@ -19,6 +19,7 @@ mod faults;
 mod forwarded_grants;
 mod hold_client;
 mod host;
+mod init;
 mod lagging_follower;
 mod links;
 mod membership;

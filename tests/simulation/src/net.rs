@@ -15,7 +15,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::dns::SimResolver;
 use super::stream::{SimStream, has_closed_ports};
-use super::{access, operator, persistent};
+use super::{access, init, operator, persistent};
 
 /// The kernel's delay before it first retransmits a SYN. The delay doubles with each retry.
 const SYN_RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -61,7 +61,9 @@ impl Accept for SimListener {
 
     fn has_cluster_secret(&self, client: SocketAddr) -> bool {
         turmoil::reverse_lookup(client.ip()).is_some_and(|host| {
-            [access::HOST_NAME, operator::HOST_NAME].contains(&&*host) || host.starts_with(persistent::HOST_NAME)
+            [access::HOST_NAME, operator::HOST_NAME].contains(&&*host)
+                || init::HOSTS.contains(&&*host)
+                || host.starts_with(persistent::HOST_NAME)
         })
     }
 }

@@ -59,6 +59,12 @@ impl SimOptions {
         })
     }
 
+    /// Returns whether the nodes wait for `cluster init`. In the other seeds they form the cluster by themselves, which
+    /// keeps the schedules that the tests and the seeded bugs name by seed.
+    pub(super) fn waits_for_init(&self) -> bool {
+        self.seed % 17 == 11
+    }
+
     /// Returns whether the run ends with a data directory rollback.
     pub(super) fn includes_rollback(&self) -> bool {
         self.seed.is_multiple_of(3)

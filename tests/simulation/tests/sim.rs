@@ -38,6 +38,13 @@ fn closed_pipe_changes_neither_the_exit_status_nor_the_json_file() {
 }
 
 #[test]
+fn concurrent_inits_form_one_cluster() {
+    let (output, summary) = run_sim(&["--seed", "11", "--steps", "1000", "--persistent", "none", "--once"]).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+    assert_eq!(summary["cases"]["init/completed"], 2, "{summary}");
+}
+
+#[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {
     let (output, summary) = run_sim(&["--seeds", "6", "--seed", "1", "--steps", "8000"]).unwrap();
     assert!(output.status.success(), "{}", violations_text(&summary));

@@ -86,11 +86,10 @@ async def _restore(world: World, backup: Path | None, returning: list[Machine]) 
     flags: list[Word] = ["--keep-admin", ADMIN] if keeps_admin else [] if backup else ["--without-backup"]
     await init_cluster(world, production, *flags, backup=backup)
     await _until_in_grace_period(world, production)
-    if world.credentials and not backup:
-        await world.grant_team()
 
     if world.chance(0.25, "the holders keep running"):
         await production.output("cluster", "shorten-grace-period", f"{TTL_S}s")
+        await _admit_team(world, backup)
         await world.team_lock(production, "first")
         for holder in world.holders:
             require(holder.loss(), f"the restored cluster grants locks while {holder.name} still acts on its old one")
@@ -98,6 +97,7 @@ async def _restore(world: World, backup: Path | None, returning: list[Machine]) 
         for holder in world.holders:
             await holder.kill()
         await production.output("cluster", "shorten-grace-period", "0s")
+        await _admit_team(world, backup)
     await production.until_healthy()
     if backup:
         await _require_restored(world, production, is_rehearsal=False)
@@ -109,6 +109,13 @@ async def _restore(world: World, backup: Path | None, returning: list[Machine]) 
         old = world.draw.choice(returning)
         await old.boot(must_run=False)
         await old.until_rejected()
+
+
+async def _admit_team(world: World, backup: Path | None) -> None:
+    """Without a backup, the team needs a new token, which the cluster issues only after its grace period."""
+    if world.credentials and not backup:
+        await world.production.until_healthy()
+        await world.grant_team()
 
 
 async def _check_admin(world: World, is_kept: bool) -> None:

@@ -61,31 +61,27 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
     std::fs::write(&file, saved)?;
 
     let mut new = Cluster::new_unstarted(&ClusterOptions::default())?;
-    new.node_mut(2).set_extra_args(&["--restore", &file, "--quiet", &format!("{GRACE_PERIOD_MS}ms")]);
+    for id in new.ids() {
+        new.node_mut(id).disable_bootstrap();
+    }
     for id in [1, 2] {
         new.node_mut(id).start()?;
     }
-    // The cluster does not serve requests until node 3 has joined.
-    let is_waiting_for_node = || async {
-        new.node(1)
-            .http_get("/readyz")
-            .await
-            .ok()
-            .filter(|response| response.contains("once these nodes in --peers have joined: 3"))
+    // A restore needs every node. Node 2 forwards the call to node 1.
+    let (grace_period, second) = (format!("{GRACE_PERIOD_MS}ms"), new.node(2).client_address());
+    let init = ["cluster", "init", "--from", &file, "--grace-period", &grace_period, "--endpoints", &second];
+    let names_missing_node = || async {
+        let output = run_cli(&new, &[&init[..], &["--timeout", "2s"]].concat()).ok()?;
+        String::from_utf8_lossy(&output.stderr).contains("node 3").then_some(output)
     };
-    let readiness = eventually(CLUSTER_TIMEOUT, "the nodes say when the cluster opens", is_waiting_for_node)
-        .await
-        .context(new.node(2).log_tail())?;
+    let incomplete = eventually(CLUSTER_TIMEOUT, "init names the missing node", names_missing_node).await?;
+    ensure!(incomplete.status.code() == Some(EXIT_UNAVAILABLE), "{incomplete:?}");
+    let readiness = new.node(1).http_get("/readyz").await?;
     ensure!(readiness.starts_with("HTTP/1.0 503"), "{readiness}");
-    let status = new.status(1).await.context("no status")?;
-    ensure!(status.trouble.contains("the cluster was restored"), "{status:?}");
-    // Pass only a running node as the endpoint. The CLI reports the last error that it encountered, which could
-    // otherwise be a connection error from node 3.
-    let rejected = run_cli(&new, &["acquire", "orders", "--try", "--endpoints", &new.node(1).client_address()])?;
-    let message = String::from_utf8_lossy(&rejected.stderr).into_owned();
-    ensure!(rejected.status.code() == Some(EXIT_UNAVAILABLE) && message.contains("have joined: 3"), "{rejected:?}");
 
     new.node_mut(3).start()?;
+    let restored = run_cli_ok(&new, &init)?;
+    ensure!(restored.starts_with("restored the cluster as "), "{restored}");
     let after = next_fencing_token(&new).await?;
     let status = new.status(2).await.context("no status")?;
     ensure!(after > before, "tokens must increase: {before} {after}");
@@ -110,10 +106,12 @@ async fn restore_replaces_lost_cluster_and_old_nodes_exit() -> Result<()> {
             "node {id}: {status}:\n{message}"
         );
     }
-    // Restarting with the same `--restore` flags must be safe.
-    new.node_mut(2).kill()?;
-    new.node_mut(2).start()?;
+    // Repeating the command changes nothing, also after a restart of the node that carried it out.
+    new.node_mut(1).kill()?;
+    new.node_mut(1).start()?;
     new.wait_for_leader().await?;
+    let repeated = run_cli_ok(&new, &init)?;
+    ensure!(repeated.contains("nothing was changed"), "{repeated}");
     ensure!(next_fencing_token(&new).await? > after, "tokens must increase");
     Ok(())
 }

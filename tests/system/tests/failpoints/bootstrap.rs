@@ -1,7 +1,9 @@
-//! Failpoints hit while a new node bootstraps a cluster.
+//! Failpoints hit while `cluster init` forms or restores a cluster.
+
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_client::{Client, ClientOptions, LimitChange};
+use leasehold_client::{Client, ClientOptions, LimitChange, RestoreRequest, init_cluster};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, ExitOrCondition, eventually};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
@@ -29,6 +31,7 @@ pub(crate) const CASES: &[(&str, u64, u64)] = &[
     ("record::rename::before", 1, 1),
     ("record::rename::after", 2, 1),
     ("formation::ask::before", 1, 0),
+    ("formation::record::after", 1, 0),
     // The cluster id is recorded both by the bootstrapping node and by a node that the leader contacts.
     ("identity::join::before", 1, 0),
     ("identity::join::before", 2, 0),
@@ -39,12 +42,20 @@ pub(crate) const CASES: &[(&str, u64, u64)] = &[
     ("formation::initialize::after", 1, 0),
 ];
 
+/// Repeats `cluster init` until it succeeds, as an operator does after an interruption.
+async fn repeat_init(options: ClientOptions, restore: Option<RestoreRequest>) -> Result<()> {
+    let init = || async { init_cluster(&options, restore.as_ref()).await.ok().map(drop) };
+    eventually(CLUSTER_TIMEOUT, "init succeeds", init).await
+}
+
 async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: FailpointEffect) -> Result<String> {
     let mut cluster = Cluster::new_unstarted(&ClusterOptions { failpoints: true, ..ClusterOptions::default() })?;
     cluster.node_mut(id).add_startup_failpoint(point, &format!("{},after={skipped_hits}", effect.action()));
     for id in cluster.ids() {
+        cluster.node_mut(id).disable_bootstrap();
         cluster.node_mut(id).start()?;
     }
+    let init = tokio::spawn(repeat_init(ClientOptions::new(cluster.endpoints()), None));
     let failpoints = cluster.node(id).failpoints();
     let fired = || async { failpoints.get(point).await.is_ok_and(|point| point.fired > 0).then_some(()) };
     let outcome = match cluster.wait_for_exit_or_condition(&[id], fired).await? {
@@ -66,6 +77,7 @@ async fn bootstrap_with_fault(point: &str, id: u64, skipped_hits: u64, effect: F
     if !cluster.node(id).is_responsive() {
         cluster.node_mut(id).start()?;
     }
+    init.await??;
     cluster.wait_for_leader().await?;
     let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
     let grant = || async {
@@ -119,7 +131,10 @@ async fn wait_for_leader_waits_for_bootstrap_of_new_cluster() -> Result<()> {
 
 /// Failpoints hit while restoring a cluster, each with the number of hits to skip. The `apply` cases skip two entries
 /// that precede the restore: the membership entry and the new leader's first entry.
-const RESTORE_CASES: [(&str, u64); 6] = [
+const RESTORE_CASES: [(&str, u64); 9] = [
+    ("formation::record::after", 0),
+    ("identity::join::before", 0),
+    ("identity::join::after", 0),
     ("formation::initialize::before", 0),
     ("formation::initialize::after", 0),
     ("propose::entry::before", 0),
@@ -140,15 +155,16 @@ async fn survives_crashes_during_restore() -> Result<()> {
     eventually(CLUSTER_TIMEOUT, "a limit is set", set).await?;
     for (point, skipped_hits) in RESTORE_CASES {
         // Each round uses a backup of the cluster restored in the previous round.
-        let file = cluster.dir().join("backup");
-        std::fs::write(&file, leasehold_client::cluster_backup(&client).await?)?;
+        let backup = Some(leasehold_client::cluster_backup(&client).await?);
+        let restore = RestoreRequest { backup, keep_admins: Vec::new(), grace_period: Some(Duration::ZERO) };
         cluster.node_mut(1).kill()?;
         cluster.node_mut(1).wipe()?;
-        cluster.node_mut(1).set_extra_args(&["--restore", &file.to_string_lossy(), "--holders-stopped"]);
+        cluster.node_mut(1).disable_bootstrap();
         cluster
             .node_mut(1)
             .add_startup_failpoint(point, &format!("{},after={skipped_hits}", FailpointEffect::Abort.action()));
         cluster.node_mut(1).start()?;
+        let init = tokio::spawn(repeat_init(client.clone(), Some(restore)));
         let ExitOrCondition::Exited { status, .. } =
             cluster.wait_for_exit_or_condition(&[1], || async { None::<()> }).await?
         else {
@@ -156,6 +172,7 @@ async fn survives_crashes_during_restore() -> Result<()> {
         };
         cluster.node_mut(1).clear_startup_failpoints();
         cluster.node_mut(1).start()?;
+        init.await?.context(point)?;
         let restored = || async {
             let limits = leasehold_client::limits(&client, Some("billing")).await.ok()?.limits;
             limits.into_iter().find(|limit| limit.name == "leases_max").map(|limit| limit.value)

@@ -27,6 +27,7 @@ pub struct Node {
     /// See [`Node::add_startup_failpoint`].
     startup_failpoints: Vec<(String, String)>,
     extra_args: Vec<String>,
+    waits_for_init: bool,
     /// The dedicated disk that holds the data directory, if any. Dropped after the process is killed.
     disk: Option<Disk>,
 }
@@ -39,6 +40,7 @@ impl Node {
             is_paused: false,
             startup_failpoints: Vec::new(),
             extra_args: Vec::new(),
+            waits_for_init: false,
             disk: None,
         })
     }
@@ -74,6 +76,11 @@ impl Node {
     /// Sets extra command-line arguments, effective from the next start.
     pub fn set_extra_args(&mut self, args: &[&str]) {
         self.extra_args = args.iter().map(ToString::to_string).collect();
+    }
+
+    /// Makes the node wait for `cluster init` whenever it is empty, effective from the next start.
+    pub fn disable_bootstrap(&mut self) {
+        self.waits_for_init = true;
     }
 
     /// Places the data directory on `disk`. Must be called before the first start.
@@ -163,6 +170,7 @@ impl Node {
         ensure!(self.pid().is_none(), "node {} is already running", self.id());
         let config = self.config_path.iter().flat_map(|path| ["--config".into(), path.into()]);
         self.process.flags = config.chain(self.extra_args.iter().map(Into::into)).collect();
+        self.process.flags.extend(self.waits_for_init.then(|| "--bootstrap=false".into()));
         let failpoints: Vec<_> =
             self.startup_failpoints.iter().map(|(name, action)| format!("{name}={action}")).collect();
         self.process.variables =

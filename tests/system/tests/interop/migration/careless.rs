@@ -231,13 +231,15 @@ impl Operator {
         let nodes = cluster.ids();
         nodes.iter().try_for_each(|id| cluster.node_mut(*id).kill())?;
         self.application.excuse_earlier_holds();
-        let grace_period = format!("{}ms", TTL_MS + 100);
-        let (file, secret) = (file.to_string_lossy(), self.page.nodes.secret_file.to_string_lossy());
-        let flags = ["--secret-file", &secret, "--restore", &file, "--grace-period", &grace_period];
-        cluster.node_mut(1).set_extra_args(&flags);
-        nodes.iter().try_for_each(|id| cluster.node_mut(*id).wipe().and_then(|()| cluster.node_mut(*id).start()))?;
-        cluster.node_mut(1).set_extra_args(&flags[..2]);
-        cluster.wait_until_ready().await
+        for id in nodes {
+            let node = cluster.node_mut(id);
+            node.disable_bootstrap();
+            node.wipe()?;
+            node.start()?;
+        }
+        let init = format!("cluster init --from {} --grace-period {}ms", file.display(), TTL_MS + 100);
+        self.page.nodes.run_as_admin(&init)?;
+        self.page.nodes.cluster.wait_until_ready().await
     }
 
     fn start_proxy(&mut self) -> Result<()> {

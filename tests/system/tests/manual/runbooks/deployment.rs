@@ -101,6 +101,10 @@ impl Deployment {
         Ok(())
     }
 
+    pub(crate) fn disable_client_tls(&mut self) {
+        self.tls_dialer = None;
+    }
+
     /// Returns whether clients use TLS.
     pub(crate) fn is_encrypted(&self) -> bool {
         self.tls_dialer.is_some()

@@ -170,6 +170,7 @@ pub(crate) async fn recover_from_cluster_mismatch(deployment: &mut Deployment, r
     for id in 1..=3 {
         deployment.set_peers(&[id], &[id])?;
         deployment.run(id, START_COMMAND).await?;
+        deployment.run(id, "leasehold cluster init").await?;
         deployment.wait_until_ready(id).await?;
     }
     deployment.set_peers(&[1, 2, 3], &[1, 2, 3])?;

@@ -59,7 +59,9 @@ pub(crate) async fn switch_off_and_on(deployment: &mut Deployment, runbook: &mut
 }
 
 pub(crate) async fn change_membership(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    deployment.start_node(4, &runbook.expect_command("leasehold serve --node-id 4 --join")?)?;
+    // This cluster has no secret.
+    let join = runbook.expect_command("leasehold serve --node-id 4 --join")?;
+    deployment.start_node(4, &join.replace("--secret-file /etc/leasehold/secret", ""))?;
     deployment.wait_until_ready(4).await?;
     deployment.set_peers(&[1, 2, 3], &[1, 2, 3, 4])?;
     deployment.check_fault_tolerance().await?;

@@ -29,6 +29,8 @@ use page::{DEPLOYMENT_PAGE, OPERATIONS_PAGE, PERMISSIONS_PAGE, RUNBOOK_PAGE, Run
 const RUNBOOKS_WITHOUT_COMMANDS: [&str; 1] = ["Frequent elections or slow writes"];
 /// This runbook needs separate hosts, so tests/scripts/deploy/production follows it.
 const ZONE_RUNBOOK: &str = "A zone is gone";
+/// This runbook is followed as a part of "Restore the cluster".
+const SURVIVOR_RUNBOOK: &str = "A node has survived";
 
 async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     match runbook.heading.as_str() {
@@ -46,7 +48,10 @@ async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Resu
         "Corrupt data directory" => Box::pin(failures::recover_from_corruption(deployment, runbook)).await,
         "Nodes of different clusters" => Box::pin(failures::recover_from_cluster_mismatch(deployment, runbook)).await,
         "Loss of quorum" => Box::pin(failures::recover_from_quorum_loss(deployment, runbook)).await,
-        "Restore the cluster" => Box::pin(restore::restore_cluster(deployment, runbook)).await,
+        "Restore the cluster" => {
+            let survivor = find_runbook(RUNBOOK_PAGE, SURVIVOR_RUNBOOK)?;
+            Box::pin(restore::restore_cluster(deployment, runbook, survivor)).await
+        }
         "Rehearse a restore" => Box::pin(restore::rehearse_restore(deployment, runbook)).await,
         _ => Box::pin(deployment.run_remaining_commands(1, runbook)).await,
     }
@@ -63,7 +68,7 @@ async fn run_and_check(deployment: &mut Deployment, runbook: &mut Runbook) -> Re
 #[expect(clippy::print_stderr, reason = "prints which runbooks were run")]
 async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<Item = Runbook>) -> Result<()> {
     let mut problems = Vec::new();
-    let runbooks = runbooks.filter(|it| it.heading != ZONE_RUNBOOK);
+    let runbooks = runbooks.filter(|it| ![ZONE_RUNBOOK, SURVIVOR_RUNBOOK].contains(&it.heading.as_str()));
     for mut runbook in
         runbooks.filter(|it| it.has_commands() || RUNBOOKS_WITHOUT_COMMANDS.contains(&it.heading.as_str()))
     {
@@ -73,7 +78,7 @@ async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<It
             problems.push(format!("{location}: {problem:#}"));
             // Start the next runbook on a fresh cluster.
             deployment = Deployment::new()?;
-            bootstrap_cluster(&mut deployment).await.context(problems.join("\n"))?;
+            Box::pin(bootstrap::bootstrap_with_systemd(&mut deployment)).await.context(problems.join("\n"))?;
         }
     }
     ensure!(problems.is_empty(), "{}", problems.join("\n"));
@@ -91,12 +96,6 @@ fn find_runbook(page: &'static str, heading: &str) -> Result<Runbook> {
     found.with_context(|| format!("{page} has no section {heading:?}"))
 }
 
-/// Bootstraps a three-node cluster as documented.
-async fn bootstrap_cluster(deployment: &mut Deployment) -> Result<()> {
-    Box::pin(bootstrap::bootstrap_three_nodes(deployment, &mut find_runbook(DEPLOYMENT_PAGE, "Three nodes")?)).await?;
-    deployment.wait_until_healthy().await.map(drop)
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "slow: tests/run evidence runbooks"]
 async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
@@ -109,7 +108,7 @@ async fn bootstrap_upgrade_and_membership_runbooks_succeed() -> Result<()> {
 async fn failure_recovery_runbooks_succeed() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let mut deployment = Deployment::new()?;
-    bootstrap_cluster(&mut deployment).await?;
+    Box::pin(bootstrap::bootstrap_with_systemd(&mut deployment)).await?;
     let runbooks = read_runbooks(RUNBOOK_PAGE)?.into_iter().chain(read_runbooks(OPERATIONS_PAGE)?);
     run_all_runbooks(deployment, runbooks).await
 }
