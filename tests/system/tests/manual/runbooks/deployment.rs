@@ -23,7 +23,7 @@ use super::page::Runbook;
 /// The number of machines in the documentation.
 const MACHINE_COUNT: u64 = 4;
 /// System directories that are redirected into each machine's root directory.
-const SYSTEM_DIRS: [&str; 3] = ["/var/lib/", "/etc/", "/usr/local/bin/"];
+const SYSTEM_DIRS: [&str; 4] = ["/var/lib/", "/etc/", "/usr/local/bin/", "/tmp/new"];
 /// Path of the release build, relative to the repository root.
 const RELEASE_BINARY: &str = "target/release/leasehold";
 /// Name of a symlink to the binary under test, which is substituted for `RELEASE_BINARY` in commands. A symlink is used

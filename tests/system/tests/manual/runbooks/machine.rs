@@ -30,7 +30,7 @@ pub(crate) struct Machine {
 
 impl Machine {
     pub(crate) fn new(root: PathBuf) -> Result<Self> {
-        for dir in ["etc/systemd/system", "usr/local/bin", "var/lib"] {
+        for dir in ["etc/systemd/system", "tmp", "usr/local/bin", "var/lib"] {
             fs::create_dir_all(root.join(dir))?;
         }
         Ok(Self { root, ports: free_ports()?, start_command: None, node_process: None })

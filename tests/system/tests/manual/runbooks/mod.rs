@@ -52,6 +52,7 @@ async fn run_runbook(deployment: &mut Deployment, runbook: &mut Runbook) -> Resu
             let survivor = find_runbook(RUNBOOK_PAGE, SURVIVOR_RUNBOOK)?;
             Box::pin(restore::restore_cluster(deployment, runbook, survivor)).await
         }
+        "Restores" => Box::pin(restore::restore_without_backup(deployment, runbook)).await,
         "Rehearse a restore" => Box::pin(restore::rehearse_restore(deployment, runbook)).await,
         _ => Box::pin(deployment.run_remaining_commands(1, runbook)).await,
     }

@@ -4,7 +4,8 @@ use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 
 use super::deployment::Deployment;
-use super::page::Runbook;
+use super::find_runbook;
+use super::page::{RUNBOOK_PAGE, Runbook};
 
 const NODES: [u64; 3] = [1, 2, 3];
 /// This machine also stands in for the admin host.
@@ -68,6 +69,15 @@ pub(crate) async fn restore_cluster(
     deployment.run(SURVIVOR, "leasehold cluster backup --file daily.backup").await?;
     lose_disks(deployment, &NODES)?;
     Box::pin(commands.follow(deployment, "daily.backup")).await.context("after a total loss")
+}
+
+pub(crate) async fn restore_without_backup(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
+    let commands = RestoreCommands {
+        init: runbook.expect_command("leasehold cluster init --without-backup")?,
+        ..RestoreCommands::read(&mut find_runbook(RUNBOOK_PAGE, "Restore the cluster")?)?
+    };
+    lose_disks(deployment, &NODES)?;
+    Box::pin(commands.follow(deployment, DOCUMENTED_BACKUP)).await
 }
 
 /// Kills these nodes, and starts them again with empty data directories.
