@@ -41,7 +41,7 @@ fn only_a_node_on_loopback_forms_a_cluster_by_itself() {
     let peers = "node-id = 1\npeers = { 1 = '127.0.0.1:7401', 2 = '127.0.0.2:7401' }";
     for key in ["bootstrap = true", "rehearse-from = '/missing'"] {
         assert!(bootstrap(&format!("{key}\n{peers}")), "{key}");
-        assert!(!bootstrap(&format!("{key}\n{}", peers.replace("127.", "10."))), "{key}");
+        assert!(!bootstrap(&format!("{key}\npeer-listen = '0.0.0.0:7401'\n{peers}")), "{key}");
     }
     assert!(bootstrap(""));
     for text in [peers, "bootstrap = false", "bootstrap-from = '/missing'", "[redis]\nlisten = '0.0.0.0:7403'"] {

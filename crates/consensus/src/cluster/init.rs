@@ -92,6 +92,10 @@ impl Bootstrap {
         if let Some(member) = survey.responses.iter().find_map(as_member) {
             return member.into_outcome(restore);
         }
+        let lowest = survey.responses.first_key_value().filter(|(node, _)| **node < self.options.node_id);
+        if let Some((node, response)) = lowest {
+            return self.forward_init(*node, response, restore).await;
+        }
         // A rehearsal replaces nothing, and never contacts the cluster of its backup.
         if let Some(backup) = restore.and_then(|restore| restore.backup.as_ref())
             && !self.identity.is_rehearsal()
@@ -102,10 +106,7 @@ impl Bootstrap {
         if let Some(reason) = survey.describe_missing_peers() {
             return Err(InitError::Unavailable(reason));
         }
-        match survey.responses.first_key_value().filter(|(node, _)| **node < self.options.node_id) {
-            Some((node, response)) => self.forward_init(*node, response, restore).await,
-            None => self.decide(restore, &survey.responses).await,
-        }
+        self.decide(restore, &survey.responses).await
     }
 
     fn as_member_of(&self, cluster: ClusterId) -> ClusterMember {
@@ -117,7 +118,7 @@ impl Bootstrap {
     async fn find_old_member(&self, backup: &Backup) -> Option<ClusterMember> {
         let addresses = backup.addresses().filter(|address| !self.transport.address_book.is_configured(address));
         let requests = addresses.map(|address| async move {
-            ClusterMember::from_response(address, &self.transport.identify(address).await.ok()?)
+            ClusterMember::from_response(address, &self.transport.identify_distant(address).await.ok()?)
         });
         join_all(requests).await.into_iter().flatten().find(|member| member.cluster == backup.cluster)
     }

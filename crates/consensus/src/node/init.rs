@@ -30,9 +30,21 @@ impl Node {
 }
 
 impl RaftInstance {
+    /// Returns the state of the bootstrap task. That task notices only in its next round that a cluster was formed with
+    /// this node, and the node must not advise an init in the meantime.
+    pub(super) fn current_membership_state(&self) -> MembershipState {
+        let (state, own) = (self.membership_state.lock().clone(), self.identity.get());
+        match state {
+            MembershipState::AwaitingInit(_) if own.cluster.is_some() && !own.node_id.is_joined() => {
+                MembershipState::Member
+            }
+            state => state,
+        }
+    }
+
     pub(super) fn awaiting_init_reason(&self) -> Option<String> {
-        let MembershipState::AwaitingInit(reason) = &*self.membership_state.lock() else { return None };
-        Some(reason.clone())
+        let MembershipState::AwaitingInit(reason) = self.current_membership_state() else { return None };
+        Some(reason)
     }
 
     /// Deletes the record of an init, and with it the copy of the backup, once the first entry is applied.

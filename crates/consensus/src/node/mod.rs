@@ -317,7 +317,7 @@ impl Node {
         };
         let leader = *instance.known_leader.node_number().borrow();
         let (members, health) = instance.query_health().await;
-        let membership_state = instance.membership_state.lock().clone();
+        let membership_state = instance.current_membership_state();
         let restriction = instance.grace_period_reason().or_else(|| instance.no_grants_reason());
         let foreign_nodes = instance.integrity.state().foreign_cluster.describe();
         // Advice about the number of nodes would be misleading while some have yet to join.

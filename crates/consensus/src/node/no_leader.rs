@@ -34,7 +34,7 @@ impl RaftInstance {
     }
 
     fn no_leader_reason(&self) -> Option<Arc<str>> {
-        let state = self.membership_state.lock().clone();
+        let state = self.current_membership_state();
         match state {
             MembershipState::Member => self.no_quorum_reason.lock().clone(),
             MembershipState::AwaitingInit(_) | MembershipState::Bootstrapping(_) | MembershipState::Joining(_) => {

@@ -22,7 +22,7 @@ use crate::transport::links::Links;
 use crate::transport::peer_clocks::PeerClocks;
 use crate::transport::rehearsal;
 use crate::types::clock::Clock;
-use crate::types::timing::{AdaptiveTiming, ROUND_TRIP_MAX};
+use crate::types::timing::{AdaptiveTiming, ROUND_TRIP_MAX, call_timeout};
 use crate::types::{Member, RaftId};
 
 /// Maximum size of a peer message. It exceeds the largest batch of entries.
@@ -177,8 +177,22 @@ impl Transport {
         address: &str,
         request: pb::IdentifyRequest,
     ) -> Result<pb::IdentifyResponse> {
+        self.identify_within(address, request, self.timing.call_timeout(IDENTIFY_TIMEOUT)).await
+    }
+
+    /// Like `identify`, for an address whose round trip is not measured. It allows for the longest one.
+    pub(crate) async fn identify_distant(&self, address: &str) -> Result<pb::IdentifyResponse> {
+        let timeout = call_timeout(IDENTIFY_TIMEOUT, ROUND_TRIP_MAX);
+        self.identify_within(address, pb::IdentifyRequest::default(), timeout).await
+    }
+
+    async fn identify_within(
+        &self,
+        address: &str,
+        request: pb::IdentifyRequest,
+        timeout: Duration,
+    ) -> Result<pb::IdentifyResponse> {
         let mut client = self.client(address, ConnectionPurpose::Control)?;
-        let timeout = self.timing.call_timeout(IDENTIFY_TIMEOUT);
         match tokio::time::timeout(timeout, client.identify(self.new_request(request))).await {
             Ok(response) => {
                 let response = response?.into_inner();

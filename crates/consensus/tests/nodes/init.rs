@@ -37,6 +37,7 @@ async fn nodes_wait_for_init_again_after_all_are_emptied() {
         assert_eq!(cluster.init(id, None).await, Ok(InitOutcome { is_changed: false, ..formed }));
         assert!(!cluster.nodes[&id].is_awaiting_init());
     }
+    cluster.wait_for_catch_up().await;
     assert!(is_held_with_token(&cluster.nodes[&2], "a", token));
 
     cluster.wipe(1..=3).await;
@@ -109,6 +110,14 @@ async fn only_one_of_different_concurrent_restores_succeeds_and_can_be_repeated(
         cluster.assert_rejected(via, restore(winner % 3 + 1), "already belongs to cluster").await;
     }
     assert!(!cluster.data_dir(1).join("init").exists(), "the copy of the backup is deleted");
+}
+
+/// Its response takes longer than the timeout for a peer on a fast network.
+#[tokio::test]
+async fn distant_node_of_the_old_cluster_prevents_a_restore() {
+    let old = Cluster::start_with_latency(1, Tuning::default(), Duration::from_millis(400)).await;
+    let backup = take_backup(&old, 1).await;
+    waiting_cluster(2).await.assert_rejected(2, restore_options(&backup, None), "is still running").await;
 }
 
 /// Leaves the only node between its decision to restore and its first entry, as a crash would.

@@ -95,8 +95,8 @@ fn restore_needs_the_secret_and_revives_only_the_named_admins() {
 fn restore_without_backup_has_a_grace_period() {
     let cluster = Cluster::start_empty(1, &[]);
     assert_fails(cluster.run(["cluster", "init", "--grace-period", "1h"]), 64, "--without-backup");
-    assert_prints(cluster.run(["cluster", "init", "--without-backup", "--grace-period", "70h"]), "restored");
-    assert!(cluster.run(["cluster", "status"]).stderr.contains("starts granting locks in 70 h"));
+    assert_prints(cluster.run(["cluster", "init", "--without-backup", "--grace-period", "4230m"]), "restored");
+    assert!(cluster.run(["cluster", "status"]).stderr.contains("starts granting locks in 71 h"));
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn usage_errors_exit_64_with_empty_stdout() {
         &["frobnicate"],
         &["acquire"],
         &["demo", "--nodes", "2"],
-        &["serve", "--level-max", "9", "--node-id", "1", "--data-dir", "/nowhere", "--peers", "1=127.0.0.1:7401"],
+        &["serve", "--level-max", "99", "--node-id", "1", "--data-dir", "/nowhere", "--peers", "1=127.0.0.1:7401"],
         &["debug", "log", "--data-dir", "/nowhere/at/all"],
     ];
     for mistake in mistakes {
