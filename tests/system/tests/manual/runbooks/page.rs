@@ -41,13 +41,14 @@ const KNOWN_PROGRAMS: [&str; 22] = [
 const PROGRAMS_WITHOUT_ARGS: [&str; 2] = ["date", "dmesg"];
 
 /// Commands, or whole programs, that these tests do not run, each with the reason.
-const SKIPPED_COMMANDS: [(&str, &str); 13] = [
+const SKIPPED_COMMANDS: [(&str, &str); 14] = [
     ("leasehold lock", "names a verb"),
     ("leasehold serve", "names a verb"),
     ("deploy/local/cluster.sh", "tests/system/tests/manual/walkthrough.rs runs it"),
     ("deploy/monitoring/prometheus.sh", "tests/scripts/deploy/monitoring runs it"),
     ("systemctl start", "names a verb"),
     ("kubectl", "needs Kubernetes; tests/scripts/deploy/kubernetes runs docs/kubernetes.md"),
+    ("helm", "needs Kubernetes; tests/scripts/check/chart renders the chart"),
     ("docker load -i FILE", "needs Docker; deploy/package/check reads the image with skopeo"),
     ("timedatectl", "changes the clock of the machine"),
     ("dmesg", "reports on the whole machine"),
@@ -99,7 +100,8 @@ impl Runbook {
     }
 
     fn add_command(&mut self, line: usize, text: &str) {
-        let is_skipped = |(skipped, _): &(&str, &str)| *skipped == text || text.split(' ').next() == Some(skipped);
+        let runs = |program: &str| text.split("; ").any(|part| part.split(' ').next() == Some(program));
+        let is_skipped = |(skipped, _): &(&str, &str)| *skipped == text || runs(skipped);
         if !SKIPPED_COMMANDS.iter().any(is_skipped) {
             self.commands.push_back(PageCommand { text: text.to_owned(), line });
         }
