@@ -1,5 +1,8 @@
 //! Access control administration. All calls require the cluster secret.
 
+use std::sync::atomic::AtomicBool;
+use std::sync::atomic::Ordering::Relaxed;
+
 use leasehold_proto::v1::access_service_client::AccessServiceClient;
 use leasehold_proto::v1::change_access_request::Change;
 use leasehold_proto::v1::{
@@ -10,6 +13,8 @@ use tonic::Code;
 
 use super::cluster::{CallKind, call_with_failover, default_if_unsupported};
 use crate::connection::backoff::Backoff;
+use crate::connection::error_messages::is_from_node;
+use crate::connection::transport::OLDER_VERSION_MESSAGE;
 use crate::error::Error;
 use crate::options::ClientOptions;
 use crate::runtime::sleep;
@@ -68,11 +73,19 @@ pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Op
     let mut request = ChangeAccessRequest { change: Some(change), version: access_version(options).await? };
     let (mut backoff, mut retries) = (Backoff::new(), 0);
     loop {
-        let call = |channel| async { AccessServiceClient::new(channel).change(request.clone()).await };
-        let rejection = match call_with_failover(options, CallKind::Idempotent, call).await {
-            // No attempt was applied, or the error would be `FateUnknown`. Only then may the change name a newer version:
-            // it would otherwise be applied twice, and undo what another operator did in between.
-            Err(rejection) if is_failed_precondition(&rejection) && retries < CHANGE_RETRIES_MAX => rejection,
+        let is_response_missing = AtomicBool::new(false);
+        let call = |channel| async {
+            let result = AccessServiceClient::new(channel).change(request.clone()).await;
+            is_response_missing.fetch_or(result.as_ref().is_err_and(|status| !is_from_node(status)), Relaxed);
+            result
+        };
+        let result = call_with_failover(options, CallKind::Idempotent, call).await;
+        // The change may name a newer version only if no attempt was applied. It would otherwise be applied twice, and
+        // undo what another operator did in between. A timeout results in `FateUnknown`, but a failed keep-alive or a
+        // proxy's 503 does not, although the node may have received the request.
+        let may_repeat = retries < CHANGE_RETRIES_MAX && !is_response_missing.into_inner();
+        let rejection = match result {
+            Err(rejection) if may_repeat && is_failed_precondition(&rejection) => rejection,
             result => return result.map(|response| response.entry),
         };
         sleep(backoff.next_delay()).await;
@@ -84,20 +97,24 @@ pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Op
     }
 }
 
-/// Returns the version that a change must name, or `None` if an older node responds.
+/// Returns the version that a change must name, or `None` if only older nodes respond.
 async fn access_version(options: &ClientOptions) -> Result<Option<u64>, Error> {
     let call = |channel| async {
         match AccessServiceClient::new(channel).get_version(GetAccessVersionRequest {}).await {
             Ok(response) => Ok(response.map(|response| Some(response.version))),
-            Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(None)),
             // Send the change anyway, so that the audit log records what was denied.
-            Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => {
+            Err(status)
+                if is_from_node(&status) && matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) =>
+            {
                 Ok(tonic::Response::new(Some(UNUSED_VERSION)))
             }
             Err(status) => Err(status),
         }
     };
-    call_with_failover(options, CallKind::Read, call).await
+    match call_with_failover(options, CallKind::Read, call).await {
+        Err(Error::Unavailable { message }) if message.contains(OLDER_VERSION_MESSAGE) => Ok(None),
+        result => result,
+    }
 }
 
 fn is_failed_precondition(error: &Error) -> bool {

@@ -115,6 +115,11 @@ pub(crate) fn has_http_status(status: &Status) -> bool {
     http_status(status).is_some()
 }
 
+/// Returns whether the status is a node's response, and not a failure of the connection or a proxy.
+pub(crate) fn is_from_node(status: &Status) -> bool {
+    status.source().is_none() && !has_http_status(status)
+}
+
 /// Returns whether an I/O error of one of these kinds caused `error`.
 fn is_caused_by(error: &(dyn Error + 'static), kinds: &[ErrorKind]) -> bool {
     let causes = std::iter::successors(Some(error), |error| (*error).source());

@@ -9,7 +9,7 @@ mod connector;
 mod discovery;
 mod endpoint_table;
 pub(crate) mod endpoints;
-mod error_messages;
+pub(crate) mod error_messages;
 mod leader;
 pub(crate) mod pauses;
 mod pinned_ips;
