@@ -316,7 +316,7 @@ pub struct CloseLeaseOutcome {
 }
 
 /// The reason why a command was rejected. A rejected command changes nothing, except possibly the record of its request
-/// id.
+/// id, or the access version (M135).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// The cluster has not been bootstrapped yet.

@@ -320,7 +320,8 @@ impl Model {
         let contents = |model: &Self| (model.access.token_required, model.principals().cloned().collect::<Vec<_>>());
         let before = contents(self);
         let outcome = self.apply_access_change(change);
-        if contents(self) != before || (named.is_some() && outcome == Outcome::AccessChanged) {
+        let always_counts = outcome == Outcome::AccessChanged || matches!(change, ChangeAccess::Revoke { .. });
+        if contents(self) != before || (named.is_some() && always_counts) {
             self.access.version += 1;
         }
         outcome

@@ -128,8 +128,14 @@ pub(super) async fn ls(args: AccessLsArgs) -> Result<Exit, Failure> {
 
 pub(super) async fn revoke(args: RevokeArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
-    let name = parse::find_principal(&list_access(&options).await?.entries, &args.name)?;
-    change_access(&options, AccessChange::Revoke(RevokeAccess { name: name.clone() })).await?;
+    let found = parse::find_principal(&list_access(&options).await?.entries, &args.name);
+    // Revoke an unknown name too, because that outdates a grant that the network has delayed (M135).
+    let revoked = change_access(&options, AccessChange::Revoke(RevokeAccess { name: args.name })).await;
+    let name = match (found, revoked) {
+        (Err(unknown), Err(failure)) if failure.exit == Exit::Rejected => return Err(unknown),
+        (_, Err(failure)) => return Err(failure),
+        (found, Ok(_)) => found?,
+    };
     print_result(args.output.output, &RevokeJson { principal: &name }, || {
         output::print_table(["REVOKED"], [[name.clone()]]);
         print_notice(

@@ -336,3 +336,11 @@ fn concurrent_grants_all_succeed() {
     let listed = fixture.cluster.run(["access", "ls", "-o", "json"]).json();
     assert_eq!(listed["callers"].as_array().unwrap().len(), 12, "{listed}");
 }
+
+#[test]
+fn revoke_of_unknown_principal_reaches_the_cluster() {
+    let mut fixture = SecuredCluster::start();
+    assert_fails(fixture.cluster.run(["access", "revoke", "delayed"]), 65, "unknown principal delayed");
+    let (log, lines) = stop_and_read_audit_log(&mut fixture.cluster, "access_revoke");
+    assert_eq!((lines.len(), lines[0]["result"].as_str()), (1, Some("NO_CALLER")), "{log}");
+}

@@ -50,11 +50,13 @@ impl StateMachine {
         self.check_cluster_secret()?;
         let current = self.access_version();
         if named == current {
-            self.change_access(change)?;
-            if self.access_version() == current {
+            let result = self.change_access(change);
+            // A revocation that finds no principal may have overtaken its grant, which must not be applied afterwards.
+            let is_revocation = matches!(change, ChangeAccess::Revoke { .. });
+            if self.access_version() == current && (result.is_ok() || is_revocation) {
                 self.tables.increment_access_version();
             }
-            Ok(Outcome::AccessChanged)
+            result
         } else if named < current && self.is_in_effect(change) {
             // A retry is outdated by its own first copy, and must report that copy's success.
             Ok(Outcome::AccessChanged)

@@ -91,6 +91,14 @@ fn change_that_finds_nothing_to_do_outdates_a_delayed_one() {
 }
 
 #[test]
+fn revocation_that_overtakes_its_grant_outdates_it() {
+    let mut log = TestLog::bootstrapped();
+    let (grant, revoke) = (at_current_version(&log, grant_joe()), at_current_version(&log, revoke_joe()));
+    assert!(matches!(send(&mut log, &revoke), Outcome::Rejected(Rejection::Invalid { .. })));
+    assert_outdated(&mut log, &grant);
+}
+
+#[test]
 fn retry_of_applied_change_succeeds_even_after_an_unrelated_change() {
     let mut log = TestLog::bootstrapped();
     for (index, change) in
