@@ -25,6 +25,9 @@ use crate::types::{Member, NodeNumber, RaftId};
 /// has it as a member. That cluster's leader would send several heartbeats within this time.
 const SINGLE_NODE_DELAY: Duration = Duration::from_secs(2);
 
+/// How long a restored node may take to apply the first entry, before the response suggests that there is none.
+const FIRST_ENTRY_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Why `cluster init` did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum InitError {
@@ -74,10 +77,20 @@ impl Bootstrap {
     /// Forms a cluster, and returns once its first entry is applied. The caller must limit the time.
     pub(crate) async fn init(&self, restore: Option<&RestoreOptions>) -> Result<InitOutcome, InitError> {
         let outcome = self.find_or_decide(restore).await?;
+        let mut applied = self.published.watch_applied_index();
+        // This cannot fail: the sender lives as long as `published`.
+        let first_entry = applied.wait_for(|_| self.published.state.read().cluster().is_some());
         if self.init_record.pending().is_some() {
-            let mut applied = self.published.watch_applied_index();
-            // The sender lives as long as `published`.
-            let _ = applied.wait_for(|_| self.published.state.read().cluster().is_some()).await;
+            drop(first_entry.await);
+        } else if self.identity.get().cluster.is_some_and(ClusterId::is_restored)
+            && tokio::time::timeout(FIRST_ENTRY_TIMEOUT, first_entry).await.is_err()
+        {
+            // Either the record of the restore is lost, or this node is only catching up, so a retry may succeed.
+            return Err(InitError::Unavailable(format!(
+                "node {} belongs to the restored cluster {}, but has none of its data. If that persists, the restore \
+                 cannot finish: move that node's data directory aside, restart it, and repeat the restore",
+                self.options.node_id, outcome.cluster
+            )));
         }
         Ok(outcome)
     }
@@ -88,9 +101,11 @@ impl Bootstrap {
         }
         let survey = PeerSurvey::run(&self.options, &self.transport).await.map_err(InitError::Rejected)?;
         let peers = &self.options.peers;
-        let as_member = |(node, response)| ClusterMember::from_response(&peers[node], response);
-        if let Some(member) = survey.responses.iter().find_map(as_member) {
-            return member.into_outcome(restore);
+        for (node, response) in &survey.responses {
+            let Some(member) = ClusterMember::from_response(&peers[node], response) else { continue };
+            let outcome = member.into_outcome(restore)?;
+            // The same restore has begun there. Only that node can report whether it has finished.
+            return if restore.is_some() { self.forward_init(*node, response, restore).await } else { Ok(outcome) };
         }
         let lowest = survey.responses.first_key_value().filter(|(node, _)| **node < self.options.node_id);
         if let Some((node, response)) = lowest {
@@ -123,7 +138,7 @@ impl Bootstrap {
         join_all(requests).await.into_iter().flatten().find(|member| member.cluster == backup.cluster)
     }
 
-    /// The recipient may forward the request again, but only to a lower number, so there is no cycle.
+    /// There is no cycle: a request goes to a lower number, or to a member, which never forwards it.
     async fn forward_init(
         &self,
         node: NodeNumber,
@@ -204,11 +219,12 @@ impl Bootstrap {
             None if self.options.bootstrap_requires_tokens => (LEVEL_ACCESS, "requiring access tokens"),
             None => return Ok(()),
         };
-        let own = (self.options.node_id, self.options.level_max);
-        let mut levels = [own].into_iter().chain(peers.iter().map(|(node, peer)| (*node, peer.level_max)));
-        match levels.find(|(_, level_max)| *level_max < level) {
-            Some((node, _)) => Err(format!("node {node} is too old: {purpose} needs format level {level}. Upgrade it")),
-            None => Ok(()),
+        let too_old = |node, level| format!("node {node} is too old: {purpose} needs format level {level}. Upgrade it");
+        if self.options.level_max < level {
+            return Err(too_old(self.options.node_id, level));
         }
+        // A restored cluster starts on this node alone, at its highest level. An older peer could never join.
+        let level = if restore.is_some() { self.options.level_max } else { level };
+        peers.iter().find(|(_, peer)| peer.level_max < level).map_or(Ok(()), |(node, _)| Err(too_old(*node, level)))
     }
 }

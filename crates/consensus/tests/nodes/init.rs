@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_consensus::{Backup, InitError, InitOutcome, RestoreOptions, Tuning};
-use leasehold_state_machine::{ClusterId, codec};
+use leasehold_state_machine::{ClusterId, LEVEL_MAX, codec};
 
 use crate::cluster::{Cluster, is_held_with_token};
 use crate::restore::{restore_options, take_backup};
@@ -154,13 +154,27 @@ async fn interrupted_restore_is_finished_after_a_restart() {
 
 #[tokio::test]
 async fn interrupted_restore_that_lost_its_backup_forms_no_empty_cluster() {
-    let mut cluster = interrupt_restore(&backup_of_lost_cluster().await).await;
+    let backup = backup_of_lost_cluster().await;
+    let mut cluster = interrupt_restore(&backup).await;
     std::fs::remove_file(cluster.data_dir(1).join("init")).unwrap();
     cluster.forms_by_itself = true;
     cluster.restart(1).await;
-    assert!(!cluster.init(1, None).await.unwrap().is_changed);
-    tokio::time::sleep(MANY_ROUNDS).await;
+    cluster.add_node(2).await;
+    let restore = restore_options(&backup, None);
+    for (via, restore) in [(1, None), (1, Some(restore.clone())), (2, Some(restore))] {
+        let result = cluster.init(via, restore).await;
+        assert!(matches!(&result, Err(InitError::Unavailable(why)) if why.contains("directory aside")), "{result:?}");
+    }
     assert_eq!(cluster.nodes[&1].state().cluster(), None);
+}
+
+#[tokio::test]
+async fn restore_is_rejected_if_a_peer_could_not_join_it() {
+    let backup = Backup { level: LEVEL_MAX - 1, ..backup_of_lost_cluster().await };
+    let mut cluster = Cluster::new_stopped(2).await;
+    cluster.level_max.insert(2, LEVEL_MAX - 1);
+    cluster.start_all_for_init().await;
+    cluster.assert_rejected(1, restore_options(&backup, None), "node 2 is too old").await;
 }
 
 #[tokio::test]

@@ -78,7 +78,7 @@ pub(crate) struct ServeArgs {
           default_missing_value = "true", value_name = "BOOL", value_parser = BoolishValueParser::new())]
     pub(super) bootstrap_require_tokens: Option<bool>,
     /// Rehearse a restore from this `cluster backup` file: the new cluster cannot affect the one that was backed up. Set
-    /// it on all nodes of the rehearsal. Implies --bootstrap
+    /// it on all nodes of the rehearsal. Nodes that listen beyond loopback wait for `cluster init`
     #[arg(long, env = "LEASEHOLD_REHEARSE_FROM", value_name = "FILE")]
     pub(super) rehearse_from: Option<PathBuf>,
     /// File with the number of nodes, which may change at any time. A node with a higher id and this node's DNS domain

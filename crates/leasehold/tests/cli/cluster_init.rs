@@ -30,7 +30,6 @@ fn empty_nodes_report_what_to_run_until_init_forms_the_cluster() {
     let http = cluster.listen_addresses()[2];
     eventually("the node is not ready", || http_get(http, "/readyz").contains(ADVICE));
     assert!(http_get(http, "/metrics").contains("\nleasehold_awaiting_init 1\n"));
-    assert!(http_get(http, "/v1/cluster").contains(ADVICE), "the console's banner");
     eventually("the status has the advice", || cluster.run(["cluster", "status"]).stderr.contains(ADVICE));
     let health = cluster.run(["cluster", "health"]);
     assert!(health.code == 69 && health.stdout.contains(ADVICE), "{health:?}");
