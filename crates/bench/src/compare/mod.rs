@@ -82,7 +82,7 @@ pub struct CompareArgs {
     /// Which nodes of a replicated system to connect to
     #[arg(long, value_enum, default_value_t = Target::Leader)]
     target: Target,
-    /// Use unary calls to Leasehold instead of streams
+    /// Use Leasehold's unary calls Lock and Unlock instead of streams
     #[arg(long)]
     unary: bool,
     /// Lease TTL of each lock

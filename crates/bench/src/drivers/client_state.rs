@@ -1,4 +1,4 @@
-//! Protocol-independent client state, used by all drivers except those for Leasehold's native gRPC API. A client runs
+//! Protocol-independent client state, used by all drivers except the one for Leasehold's `Connect` streams. A client runs
 //! the same closed loop as in `load`: it sends its next request when the previous one completes.
 
 use std::sync::Arc;

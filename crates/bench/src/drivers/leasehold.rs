@@ -10,7 +10,7 @@ use leasehold_client::ClientOptions;
 use leasehold_platform::net::Dialer;
 
 use super::leasehold_apis::DAPR_STORE;
-use super::{Job, SystemDescription};
+use super::{Job, SystemDescription, mutex};
 use crate::launch_cluster;
 use crate::load::schedule::StopFlag;
 use crate::load::stats::Stats;
@@ -43,7 +43,10 @@ impl Leasehold {
         let dialer = self.secret.as_ref().map_or_else(Dialer::tcp, TemporarySecret::dialer);
         let options = ClientOptions { dialer, ..ClientOptions::new(self.cluster.endpoints()) };
         let addresses = connection::target_addresses(&options, job.target).await?;
-        run_job(job, addresses, &options.dialer, options.connect_timeout, stop).await
+        if job.unary {
+            return mutex::run_job(job, &addresses, &options.dialer, stop).await;
+        }
+        run_on_streams(job, addresses, &options.dialer, options.connect_timeout, stop).await
     }
 
     pub(crate) fn describe(&self, unary: bool) -> SystemDescription {
@@ -52,7 +55,7 @@ impl Leasehold {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             durability: "3 nodes, synced (fdatasync) on a quorum before responding",
             operations: if unary {
-                "Acquire with a new lease (contended: queued in a session), Release; unary calls"
+                "Lock and Unlock; unary calls"
             } else {
                 "Acquire with a new lease (contended: queued in a session), Release; one stream per connection"
             },
@@ -68,8 +71,8 @@ impl Leasehold {
     }
 }
 
-/// Runs a job against servers that implement Leasehold's gRPC API.
-pub(crate) async fn run_job(
+/// Runs a job on `Connect` streams.
+async fn run_on_streams(
     job: &Job,
     addresses: Vec<String>,
     dialer: &Dialer,
@@ -84,7 +87,7 @@ pub(crate) async fn run_job(
         connections: job.connections,
         addresses,
         dialer: dialer.clone(),
-        unary: job.unary,
+        unary: false,
         namespace: "default".to_owned(),
         ttl: job.ttl,
         warm_up: job.warm_up,

@@ -18,6 +18,7 @@ mod etcd_client;
 mod http;
 pub(crate) mod leasehold;
 pub(crate) mod leasehold_apis;
+mod mutex;
 pub(crate) mod noop_grpc;
 pub(crate) mod noop_server;
 mod pipeline;

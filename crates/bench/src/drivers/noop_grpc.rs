@@ -8,7 +8,7 @@ use leasehold_platform::net::Dialer;
 use tokio::process::Command;
 
 use super::processes::{ChildProcesses, free_ports};
-use super::{CONNECT_TIMEOUT, Job, SystemDescription, leasehold};
+use super::{CONNECT_TIMEOUT, Job, SystemDescription, mutex};
 use crate::load::connection::dial_plaintext;
 use crate::load::schedule::StopFlag;
 use crate::load::stats::Stats;
@@ -42,6 +42,6 @@ impl NoopGrpc {
 
     pub(crate) async fn measure(&mut self, job: &Job, stop: &StopFlag) -> Result<Stats, Failure> {
         self.processes.ensure_running()?;
-        leasehold::run_job(job, vec![self.address.clone()], &Dialer::tcp(), CONNECT_TIMEOUT, stop).await
+        mutex::run_job(job, std::slice::from_ref(&self.address), &Dialer::tcp(), stop).await
     }
 }

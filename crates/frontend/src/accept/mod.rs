@@ -2,6 +2,7 @@
 //! unauthenticated clients.
 
 pub(crate) mod call_limits;
+pub(crate) mod call_timeout;
 pub(crate) mod connections;
 pub(crate) mod header_deadline;
 pub(crate) mod read_throttle;

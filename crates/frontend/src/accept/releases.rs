@@ -26,7 +26,13 @@ use super::slots::ConnectionSlot;
 use crate::calls::CallHandler;
 
 /// These calls name a token or a hold, so a late one cannot free a later grant.
-const PATHS: [&str; 3] = ["/v1/release", "/leasehold.v1.LockService/Release", "/leasehold.v1.HoldService/EndHold"];
+const PATHS: [&str; 5] = [
+    "/v1/mutex/unlock",
+    "/leasehold.v1.MutexService/Unlock",
+    "/v1/release",
+    "/leasehold.v1.LockService/Release",
+    "/leasehold.v1.HoldService/EndHold",
+];
 /// Any timer suffices: the server starts all requests that it has read before its task yields.
 const READ_END_DELAY: Duration = Duration::from_millis(1);
 /// Ends a broken connection whose server only writes.

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Set while an HTTP/1.1 connection is sending a streaming response. The client sends nothing during that time, but
-/// must not be treated as idle. TCP detects a dead client because the server keeps writing.
+/// Set while an HTTP/1.1 connection is sending a streaming response, or waits for a lock. The client sends nothing
+/// during that time, but must not be treated as idle. TCP detects a dead client when the server next writes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct StreamingFlag(Arc<AtomicBool>);
 

@@ -36,7 +36,12 @@ impl CallTimer {
     /// Records the call under the reason of its error, and writes an audit line if it was denied.
     pub(crate) fn fail(self, client: &ClientContext, error: &CallError) {
         client.audit_if_denied(error, self.call);
-        self.finish_with_label(status::reason(error));
+        self.finish_with_label(match error {
+            // These are results of a working cluster. They have the same labels in the APIs that return them as such.
+            CallError::LockBusy { .. } => "held",
+            CallError::LockLost { .. } => "lost",
+            _ => status::reason(error),
+        });
     }
 
     /// Records the call as successful or failed, depending on `result`.

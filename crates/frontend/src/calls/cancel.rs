@@ -14,6 +14,9 @@
 //! long as the node runs, and only the number of such cancels is limited. The cancel skips a grant whose lease has
 //! since been renewed (`unless_renewed`). This protects a Redis client that got no reply: it may find over another
 //! connection that it holds the lock, extend the lock, and rely on it.
+//!
+//! **The holds of `Lock` calls.** Their cancel is retried in the same way. It also undoes a renewed grant, because only
+//! this node has the id, and so only this node can have renewed it.
 
 use std::fmt;
 use std::pin::Pin;
@@ -24,7 +27,7 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_consensus::{Sender, SubmitError, runtime};
 use leasehold_state_machine::{
-    AbandonAcquire, Attempt, CancelAcquire, LEVEL_RESEND_TRACKING, Operation, Outcome, RequestId,
+    AbandonAcquire, Attempt, CancelAcquire, LEVEL_MAX, LEVEL_RESEND_TRACKING, Operation, Outcome, RequestId,
 };
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -81,6 +84,8 @@ enum AcquireState {
     Pending(PendingAcquire),
     /// This copy of the request was queued or granted.
     TookEffect,
+    /// The request is the hold of a `Lock` call, which arms the guard whenever the hold may be queued or granted.
+    NodeHold,
 }
 
 /// The pending outcome of a submitted acquire.
@@ -111,6 +116,9 @@ impl CancelJob {
     /// Returns the command that cancels the acquire, or `None` if there is nothing to cancel.
     fn cancel_operation(&self) -> Option<Operation> {
         let Self { request, attempt, .. } = *self;
+        if matches!(self.acquire_state, AcquireState::NodeHold) {
+            return Some(Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false }));
+        }
         let needs_cancel = self.generated_id.is_some() || matches!(self.acquire_state, AcquireState::TookEffect);
         needs_cancel.then_some(if self.generated_id.is_none() && self.level >= LEVEL_RESEND_TRACKING {
             Operation::AbandonAcquire(AbandonAcquire { request, attempt })
@@ -141,6 +149,14 @@ impl CancelQueue {
         let job = CancelJob { request, attempt, level, generated_id, acquire_state: AcquireState::NoEffect };
         CancelGuard { queue: self.clone(), job: Some(job), is_armed: true }
     }
+
+    /// Creates a disarmed guard for the hold of a `Lock` call. Its cancel has the highest attempt number, so it also
+    /// ends the requests that are still in flight. Unlike `EndHold`, it does not count as a successful run (M126).
+    pub(crate) fn new_hold_guard(&self, request: RequestId) -> CancelGuard {
+        let (attempt, acquire_state) = (Attempt::MAX, AcquireState::NodeHold);
+        let job = CancelJob { request, attempt, level: LEVEL_MAX, generated_id: None, acquire_state };
+        CancelGuard { queue: self.clone(), job: Some(job), is_armed: false }
+    }
 }
 
 /// Cancels an acquire when dropped. Call [`CancelGuard::disarm`] once the response is delivered, or if there is nothing
@@ -156,6 +172,10 @@ pub(crate) struct CancelGuard {
 impl CancelGuard {
     pub(crate) fn disarm(mut self) {
         self.is_armed = false;
+    }
+
+    pub(crate) fn is_armed(&self) -> bool {
+        self.is_armed
     }
 
     /// Sets whether dropping the guard cancels the acquire.
@@ -263,7 +283,8 @@ async fn run_cancel_job<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeou
         job.record_outcome(&result);
     }
     let Some(operation) = job.cancel_operation() else { return };
-    let final_deadline = job.generated_id.is_none().then(|| deadline_after(timeouts.total));
+    let client_can_cancel = job.generated_id.is_none() && !matches!(job.acquire_state, AcquireState::NodeHold);
+    let final_deadline = client_can_cancel.then(|| deadline_after(timeouts.total));
     let mut backoff = INITIAL_BACKOFF;
     loop {
         let deadline = deadline_after(timeouts.attempt);

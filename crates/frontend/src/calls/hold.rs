@@ -119,20 +119,18 @@ impl CallHandler {
 
     pub(crate) async fn run_hold(
         &self,
-        validated: ValidatedHold,
-        mut time: CallTiming,
+        mut validated: ValidatedHold,
+        time: CallTiming,
         client: ClientContext,
     ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
-        if let ValidatedHold { is_admitted: false, hold, counted, poll_timeout, .. } = &validated {
-            match Box::pin(self.confirm_admission(Request::Hold(hold), counted, *poll_timeout, time, &client)).await {
-                // Clients treat an error as the failure of a node, whereas `waiting` makes them repeat the request.
-                Err(CallError::RateLimited { .. }) if hold.acquire.wait != Wait::Try => {
-                    return Ok(State::Waiting(v1::HoldWaiting::default()));
-                }
-                confirmed => time = confirmed?,
+        let time = match self.admit_hold(&mut validated, time, &client).await {
+            // Clients treat an error as the failure of a node, whereas `waiting` makes them repeat the request.
+            Err(CallError::RateLimited { .. }) if validated.hold.acquire.wait != Wait::Try => {
+                return Ok(State::Waiting(v1::HoldWaiting::default()));
             }
-        }
+            admitted => admitted?,
+        };
         if validated.appears_held
             && let Some(denied) = Box::pin(self.deny_if_held(&validated, time, &client)).await?
         {
@@ -144,6 +142,21 @@ impl CallHandler {
         let (operation, pending) = validated.into_command();
         let submitted = self.submit_hold(operation, &pending, time, &client).await;
         self.hold_state(&pending, submitted, &client)
+    }
+
+    /// Confirms the admission of a hold that the local state did not admit. Returns the deadlines for the rest of the
+    /// call.
+    pub(super) async fn admit_hold(
+        &self,
+        validated: &mut ValidatedHold,
+        mut time: CallTiming,
+        client: &ClientContext,
+    ) -> CallResult<CallTiming> {
+        if let ValidatedHold { is_admitted: false, hold, counted, poll_timeout, .. } = &*validated {
+            time = Box::pin(self.confirm_admission(Request::Hold(hold), counted, *poll_timeout, time, client)).await?;
+            validated.is_admitted = true;
+        }
+        Ok(time)
     }
 
     async fn submit_hold(
@@ -381,6 +394,6 @@ fn lost_state(reason: Option<LossReason>, note: String) -> State {
 }
 
 /// Returns the TTL minus the margin for clock drift.
-fn minus_drift(ttl_ms: u64) -> u64 {
+pub(super) fn minus_drift(ttl_ms: u64) -> u64 {
     ttl_ms.saturating_sub((ttl_ms * DRIFT_MARGIN_PER_MILLE).div_ceil(1_000))
 }

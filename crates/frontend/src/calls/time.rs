@@ -33,7 +33,7 @@ impl CallTiming {
             started_at: now,
             client_deadline: timeout
                 .filter(|timeout| *timeout < options.call_max)
-                .map(|timeout| now + timeout.saturating_sub(DEADLINE_MARGIN_MAX.min(timeout / 10))),
+                .map(|timeout| now + minus_margin(timeout)),
             default_deadline: now + if exceeds_max { options.call_max } else { options.default_timeout },
             max_deadline: now + options.call_max,
         }
@@ -41,8 +41,14 @@ impl CallTiming {
 
     /// Starts timing a unary call, using the timeout in its `grpc-timeout` metadata.
     pub(crate) fn from_metadata(metadata: &MetadataMap, options: &FrontendOptions) -> Self {
-        let timeout = metadata.get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
-        Self::start(timeout, options)
+        Self::start(client_timeout(metadata), options)
+    }
+
+    /// Starts timing one command of a call that may outlast `call_max`. The command gets the default timeout, so that
+    /// a node without a quorum does not hold the call until a distant `deadline`.
+    pub(super) fn start_step(deadline: Option<Instant>, options: &FrontendOptions) -> Self {
+        let step = Self::start(None, options);
+        Self { client_deadline: deadline.filter(|deadline| *deadline < step.default_deadline), ..step }
     }
 
     pub(crate) fn started_at(&self) -> Instant {
@@ -72,6 +78,19 @@ impl CallTiming {
     pub(crate) fn has_client_deadline(&self) -> bool {
         self.client_deadline.is_some()
     }
+}
+
+/// Returns the time by which a unary call must respond to meet its client's deadline, regardless of `call_max`.
+pub(crate) fn uncapped_deadline(metadata: &MetadataMap) -> Option<Instant> {
+    deadline_after(Duration::ZERO).checked_add(minus_margin(client_timeout(metadata)?))
+}
+
+fn minus_margin(timeout: Duration) -> Duration {
+    timeout.saturating_sub(DEADLINE_MARGIN_MAX.min(timeout / 10))
+}
+
+fn client_timeout(metadata: &MetadataMap) -> Option<Duration> {
+    parse_timeout(metadata.get("grpc-timeout")?.to_str().ok()?)
 }
 
 /// Parses a `grpc-timeout` value: up to eight digits followed by a unit.

@@ -45,6 +45,26 @@ pub enum CallError {
         /// The reason that the node reported.
         reason: String,
     },
+    /// A `Lock` call did not get its lock.
+    #[error("lock '{name}' is busy")]
+    LockBusy {
+        /// The name of the lock.
+        name: String,
+    },
+    /// The lock of a handle has been lost. This is final.
+    #[error("lock '{name}' is no longer held: {cause}")]
+    LockLost {
+        /// The name of the lock.
+        name: String,
+        /// How the grant ended.
+        cause: String,
+    },
+    /// A `Lock` call ended without a decision, and its request is being canceled.
+    #[error("the lock was not acquired, because {cause}; repeat the call")]
+    LockInterrupted {
+        /// What ended the call.
+        cause: &'static str,
+    },
     /// A later attempt with the same request id replaced this one.
     #[error("superseded by attempt {by_attempt} of the same request")]
     Superseded {
@@ -315,6 +335,7 @@ impl CallError {
             | Self::NotReady { .. }
             | Self::LeaderLostStillQueued
             | Self::LeaderLostDequeued
+            | Self::LockInterrupted { .. }
             | Self::WatchLeaderLost
             | Self::WaitTooLong
             | Self::TooManyConflicts { .. }
@@ -357,6 +378,8 @@ impl CallError {
             | Self::FutureRevision { .. }
             | Self::WatchTooSlow { .. }
             | Self::WatchStopped
+            | Self::LockBusy { .. }
+            | Self::LockLost { .. }
             | Self::DeadlineStillQueued
             | Self::InvalidField { .. }
             | Self::Superseded { .. }

@@ -45,6 +45,10 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
         CallError::AdminRequired => (Code::Unauthenticated, "TOKEN_NEEDED", no_field()),
         CallError::Stopping => (Code::Unavailable, "STOPPING", no_field()),
         CallError::NotReady { .. } => (Code::Unavailable, "NOT_READY", no_field()),
+        // gRPC libraries never generate these two codes, and no other error of `MutexService` has them.
+        CallError::LockBusy { .. } => (Code::Aborted, "LOCK_BUSY", no_field()),
+        CallError::LockLost { .. } => (Code::NotFound, "LOCK_LOST", no_field()),
+        CallError::LockInterrupted { .. } => (Code::Unavailable, "LOCK_INTERRUPTED", no_field()),
         CallError::Superseded { .. } => (Code::Aborted, "SUPERSEDED", no_field()),
         CallError::LeaderLostStillQueued | CallError::LeaderLostDequeued => {
             (Code::Unavailable, "WAIT_ADRIFT", no_field())

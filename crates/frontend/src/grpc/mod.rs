@@ -5,6 +5,7 @@ mod cluster_service;
 mod connect;
 mod hold_service;
 mod lock_service;
+mod mutex_service;
 mod unary;
 
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use leasehold_proto::v1::access_service_server::AccessServiceServer;
 use leasehold_proto::v1::cluster_service_server::ClusterServiceServer;
 use leasehold_proto::v1::hold_service_server::HoldServiceServer;
 use leasehold_proto::v1::lock_service_server::LockServiceServer;
+use leasehold_proto::v1::mutex_service_server::MutexServiceServer;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
@@ -24,7 +26,7 @@ use crate::calls::CallHandler;
 const STREAM_MESSAGE_BYTES_MAX: usize = 4 << 20;
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
-/// Implements all four gRPC services.
+/// Implements all gRPC services.
 struct GrpcHandler {
     calls: Arc<CallHandler>,
     stop: CancellationToken,
@@ -35,6 +37,7 @@ pub(crate) fn routes(calls: Arc<CallHandler>, stop: CancellationToken) -> Routes
     let handler = Arc::new(GrpcHandler { calls, stop });
     let locks = LockServiceServer::from_arc(Arc::clone(&handler)).max_encoding_message_size(RESPONSE_BYTES_MAX);
     Routes::new(locks.max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX))
+        .add_service(MutexServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(HoldServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(ClusterServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AccessServiceServer::from_arc(handler).max_decoding_message_size(REQUEST_BYTES_MAX))

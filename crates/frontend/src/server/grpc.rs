@@ -15,7 +15,7 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use super::FrontendError;
 use super::grpc_health::HealthHandler;
-use crate::accept::{call_limits, request_throttle};
+use crate::accept::{call_limits, call_timeout, request_throttle};
 use crate::calls::{CallHandler, NodeHealth};
 use crate::grpc;
 
@@ -31,12 +31,14 @@ const LOCAL_RESETS_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
 pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long after `call_max` tonic's own timeout fires.
+/// How long after `call_max` a call without a response is aborted.
 const CALL_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
+const MUTEX_SERVICE: &str = "leasehold.v1.MutexService";
 /// The services that have a health status. "" is the node as a whole.
-const HEALTH_SERVICES: [&str; 6] = [
+const HEALTH_SERVICES: [&str; 7] = [
     "",
+    MUTEX_SERVICE,
     "leasehold.v1.LockService",
     "leasehold.v1.HoldService",
     "leasehold.v1.ClusterService",
@@ -58,8 +60,9 @@ pub(super) fn client_port_routes(
 }
 
 pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
+    let routes = request_throttle::with_throttling(routes.into_axum_router(), calls);
+    let routes = call_timeout::with_timeout(routes, calls.options().call_max + CALL_TIMEOUT_MARGIN);
     Server::builder()
-        .timeout(calls.options().call_max + CALL_TIMEOUT_MARGIN)
         .max_concurrent_streams(call_limits::CALLS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
@@ -68,7 +71,7 @@ pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
-        .add_routes(request_throttle::with_throttling(routes.into_axum_router(), calls).into())
+        .add_routes(routes.into())
 }
 
 pub(super) fn health_service(health: &HealthReporter) -> HealthServer<HealthHandler> {
@@ -87,15 +90,33 @@ pub(super) fn reflection_builder() -> tonic_reflection::server::Builder<'static>
 /// Forwards the node's readiness to the gRPC health service until the node stops.
 pub(super) async fn report_health(reporter: HealthReporter, mut health: NodeHealth) {
     loop {
-        let status = match health.readiness() {
-            Readiness::Ready => ServingStatus::Serving,
-            Readiness::NotReady(_) | Readiness::NoNewGrants(_) | Readiness::Unavailable(_) => ServingStatus::NotServing,
-        };
+        let readiness = health.readiness();
         for service in HEALTH_SERVICES {
-            reporter.set_service_status(service, status).await;
+            reporter.set_service_status(service, serving_status(service, &readiness)).await;
         }
         if !health.changed().await {
             return;
         }
+    }
+}
+
+fn serving_status(service: &str, readiness: &Readiness) -> ServingStatus {
+    match readiness {
+        Readiness::Ready => ServingStatus::Serving,
+        // A client's channel sends nothing to a node that is not serving, and holders must still be able to renew.
+        Readiness::NoNewGrants(_) if service == MUTEX_SERVICE => ServingStatus::Serving,
+        Readiness::NotReady(_) | Readiness::NoNewGrants(_) | Readiness::Unavailable(_) => ServingStatus::NotServing,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_mutex_service_is_serving_while_no_new_locks_are_granted() {
+        let readiness = Readiness::NoNewGrants("node 2 belongs to another cluster".into());
+        let is_serving = |service: &&str| serving_status(service, &readiness) == ServingStatus::Serving;
+        assert_eq!(HEALTH_SERVICES.into_iter().filter(is_serving).collect::<Vec<_>>(), [MUTEX_SERVICE]);
     }
 }

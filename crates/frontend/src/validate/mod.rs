@@ -7,6 +7,7 @@ mod hold;
 pub(crate) mod id_ranges;
 mod lease;
 mod limits;
+mod mutex;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ pub(crate) use self::acquire::acquire_request;
 pub(crate) use self::hold::{hold_id, hold_request};
 pub(crate) use self::lease::{open_session_request, renewals};
 pub(crate) use self::limits::limit_changes;
+pub(crate) use self::mutex::{decode_handle, encode_handle, lock_request};
 pub(crate) use self::rules::{check_acquire, check_reason as reason, check_value};
 pub(crate) use self::settings::setting_change;
 use crate::error::{CallError, CallResult};

@@ -25,6 +25,7 @@ mod log_capture;
 mod metrics;
 mod modes;
 mod monitoring;
+mod mutex;
 mod no_leader;
 mod operators;
 mod permissions;

@@ -111,6 +111,7 @@ fn http_status_for(error: &CallError) -> StatusCode {
         // Another node may already have applied the new format level.
         (Code::FailedPrecondition, _) if status::reason(error) == "LEVEL_TOO_LOW" => StatusCode::SERVICE_UNAVAILABLE,
         (Code::Aborted, CallError::TooManyConflicts { .. }) => StatusCode::SERVICE_UNAVAILABLE,
+        (_, CallError::LockLost { .. }) => StatusCode::GONE,
         (Code::InvalidArgument, _) => StatusCode::BAD_REQUEST,
         (Code::Unauthenticated, _) => StatusCode::UNAUTHORIZED,
         (Code::PermissionDenied, _) => StatusCode::FORBIDDEN,

@@ -1,4 +1,4 @@
-//! Limits long-lived requests: waiting `hold` calls and event streams.
+//! Limits long-lived requests: waiting `mutex/lock` and `hold` calls, and event streams.
 //!
 //! Each one occupies a whole connection, because HTTP/1.1 handles requests sequentially. They may therefore use only
 //! part of the port's connection limit, which leaves room for renewals and releases.

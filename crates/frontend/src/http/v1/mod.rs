@@ -13,6 +13,7 @@ mod fields;
 mod force_release;
 mod hold;
 mod long_lived;
+mod mutex;
 mod reads;
 
 use std::sync::Arc;
@@ -41,7 +42,10 @@ const OPENAPI_SPEC: &str = include_str!("openapi.json");
 const OPENAPI_FILE_NAME: &str = "openapi.json";
 
 /// The endpoints, by their path under `/v1/`.
-const ENDPOINTS: [(&str, Endpoint); 14] = [
+const ENDPOINTS: [(&str, Endpoint); 17] = [
+    ("mutex/lock", Endpoint::Lock),
+    ("mutex/renew", Endpoint::Renew),
+    ("mutex/unlock", Endpoint::Unlock),
     ("hold", Endpoint::Hold),
     ("release", Endpoint::Release),
     ("locks", Endpoint::ListLocks),
@@ -60,6 +64,9 @@ const ENDPOINTS: [(&str, Endpoint); 14] = [
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Endpoint {
+    Lock,
+    Renew,
+    Unlock,
     Hold,
     Release,
     ListLocks,
@@ -151,7 +158,10 @@ impl HttpApiState {
             client.identity.count_if_anonymous();
         }
         let fields = body::read(request, deadline_after(self.calls.options().default_timeout)).await;
-        let may_wait = fields.as_ref().is_ok_and(|fields| fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0));
+        let may_wait = fields.as_ref().is_ok_and(|fields| match endpoint {
+            Endpoint::Lock => mutex::may_wait(fields),
+            _ => fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0),
+        });
         let call = CallTimer::start(Api::Http, endpoint.metric_label(may_wait));
         let dispatched = async { self.dispatch(endpoint, fields?, &client).await };
         match dispatched.await {
@@ -170,8 +180,11 @@ impl HttpApiState {
         let timing = CallTiming::start(None, self.calls.options());
         let Self { calls, limiter, event_cache } = self;
         let handler = RequestHandler { calls, limiter, event_cache, timing, client };
-        // This future is moved several times per request, so the rare calls are boxed to keep it small.
+        // This future is moved several times per request, so the rare and large calls are boxed to keep it small.
         match endpoint {
+            Endpoint::Lock => Box::pin(handler.lock_mutex(fields)).await,
+            Endpoint::Renew => handler.renew_mutex(fields).await,
+            Endpoint::Unlock => handler.unlock_mutex(fields).await,
             Endpoint::Hold => handler.hold(fields).await,
             Endpoint::Release => handler.release(fields).await,
             Endpoint::ListLocks => Box::pin(handler.list_locks(fields)).await,
@@ -195,6 +208,10 @@ impl Endpoint {
     /// their latency does not reflect the node's performance.
     fn metric_label(self, may_wait: bool) -> &'static str {
         match self {
+            Self::Lock if may_wait => "lock_wait",
+            Self::Lock => "try_lock",
+            Self::Renew => "renew",
+            Self::Unlock => "unlock",
             Self::Hold if may_wait => "hold_wait",
             Self::Hold => "hold",
             Self::Release => "end_hold",

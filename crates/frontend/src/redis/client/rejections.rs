@@ -136,6 +136,9 @@ fn describe_call_error(error: &CallError) -> Option<(&'static str, String)> {
         | CallError::WatchLeaderLost
         | CallError::WatchTooSlow { .. }
         | CallError::WatchStopped
+        | CallError::LockBusy { .. }
+        | CallError::LockLost { .. }
+        | CallError::LockInterrupted { .. }
         | CallError::LimitReached { .. }
         | CallError::NodeFull { .. }
         | CallError::ConnectionFull { .. }

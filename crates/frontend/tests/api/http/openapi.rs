@@ -35,7 +35,14 @@ async fn requests_and_responses_match_openapi_spec() {
         "send": 1, "namespace": "default", "owner": "me", "metadata": "host-3", "client": "c1", "actor": "main", "lock_delay_ms": 10,
         "min_hold_ms": 60_000, "value": "10.0.0.7"
     });
+    let handle = call_with_token(&server, "sesame", "mutex/lock", &json!({"name": "m"})).await.json["handle"].take();
+    let mutex = json!({
+        "name": "n", "ttl_ms": 60_000, "try_lock": false, "wait_ms": 100, "namespace": "default", "owner": "me", "shared": false, "limit": 2
+    });
     let calls: Vec<(&str, Value)> = vec![
+        ("mutex/lock", mutex),
+        ("mutex/renew", json!({"handle": handle})),
+        ("mutex/unlock", json!({"handle": handle})),
         ("hold", hold_body(1, "a")),
         ("hold", full),
         ("hold", hold_body(3, "a")),

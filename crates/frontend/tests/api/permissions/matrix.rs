@@ -60,6 +60,8 @@ fn permission_table_lists_every_call() {
     let access_methods = methods(include_str!("../../../../../proto/leasehold/v1/access.proto"));
     let openapi: Value = serde_json::from_str(include_str!("../../../src/http/v1/openapi.json")).unwrap();
     let calls = protos.into_iter().flat_map(methods).chain(access_methods.map(|method| format!("Access.{method}")));
+    let mutex_methods = methods(include_str!("../../../../../proto/leasehold/v1/mutex.proto"));
+    let calls = calls.chain(mutex_methods.map(|method| format!("Mutex.{method}")));
     let calls = calls.chain(openapi["paths"].as_object().unwrap().keys().cloned());
     // `Connect` only carries other calls.
     let listed: BTreeSet<&str> = permission_table().into_iter().flat_map(|row| row.calls).chain(["Connect"]).collect();

@@ -152,6 +152,14 @@ impl Probe<'_> {
         session_id(self.id)
     }
 
+    fn mutex_request(&self) -> v1::MutexLockRequest {
+        v1::MutexLockRequest { name: self.lock_name(), ttl_ms: 60_000, ..Default::default() }
+    }
+
+    async fn prepare_handle(&self) -> String {
+        self.call_as_setup_client::<_, v1::MutexLockResponse>("MutexService/Lock", self.mutex_request()).await.handle
+    }
+
     async fn call_lock_service(&self, call: &str) -> Option<bool> {
         let name = self.lock_name();
         Some(match call {
@@ -226,6 +234,15 @@ impl Probe<'_> {
         let is_permitted = |result: Result<(), tonic::Status>| !result.is_err_and(|status| is_denial(status.code()));
         let method = format!("ClusterService/{call}");
         Some(match call {
+            "Mutex.Lock" => client.call_grpc::<_, ()>("MutexService/Lock", self.mutex_request()).await.is_some(),
+            "Mutex.Renew" => {
+                let renew = v1::MutexRenewRequest { handle: self.prepare_handle().await };
+                client.call_grpc::<_, ()>("MutexService/Renew", renew).await.is_some()
+            }
+            "Mutex.Unlock" => {
+                let unlock = v1::MutexUnlockRequest { handle: self.prepare_handle().await };
+                client.call_grpc::<_, ()>("MutexService/Unlock", unlock).await.is_some()
+            }
             "Hold" => {
                 client.call_grpc::<_, ()>("HoldService/Hold", self.hold_request()).await?;
                 self.is_held().await
@@ -326,6 +343,8 @@ impl Probe<'_> {
             "/v1/trends" => (Some(json!({})), "points"),
             "/v1/tracked" | "/v1/top" => (Some(json!({"namespace": "default"})), ""),
             "/v1/lock" | "/v1/history" => (Some(json!({"name": name})), ""),
+            "/v1/mutex/lock" => (Some(json!({"name": name})), "handle"),
+            "/v1/mutex/renew" | "/v1/mutex/unlock" => (Some(json!({"handle": self.prepare_handle().await})), ""),
             "/v1/hold" => (Some(json!({"id": session_id(self.id), "lock": name})), r#""held""#),
             "/v1/release" => (Some(json!({"id": self.prepare_hold().await})), r#""released":true"#),
             "/v1/force-release" => (

@@ -10,8 +10,13 @@ use std::path::{Path, PathBuf};
 
 use protox::Compiler;
 
-const CLIENT_PROTO_FILES: [&str; 4] =
-    ["leasehold/v1/lock.proto", "leasehold/v1/cluster.proto", "leasehold/v1/access.proto", "leasehold/v1/hold.proto"];
+const CLIENT_PROTO_FILES: [&str; 5] = [
+    "leasehold/v1/lock.proto",
+    "leasehold/v1/cluster.proto",
+    "leasehold/v1/access.proto",
+    "leasehold/v1/hold.proto",
+    "leasehold/v1/mutex.proto",
+];
 const DAPR_PROTO_FILES: [&str; 1] = ["dapr/proto/runtime/v1/dapr.proto"];
 const PEER_PROTO_FILES: [&str; 1] = ["leasehold/peer/v1/peer.proto"];
 
