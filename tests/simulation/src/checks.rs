@@ -142,7 +142,7 @@ impl SimRun<'_> {
         bounds.expiry_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.notification_slack_ms += ROUND_TRIPS_PER_NOTIFICATION * round_trip_ms;
         bounds.tick_ms += ROUND_TRIPS_PER_LEADER_CHANGE * round_trip_ms;
-        let grants = self.check_owners_and_watches(&node_logs);
+        let grants = self.check_against_timeline(&node_logs, &mut history);
         let mut report = check_with_unrecorded_grants(&CheckerInput { history, node_logs, bounds }, &grants);
         check_progress(recovery, &mut report);
         for (case, count) in report.cases() {
@@ -153,17 +153,36 @@ impl SimRun<'_> {
         }
     }
 
-    /// Returns the grants of the Redis and Dapr clients.
-    fn check_owners_and_watches(&self, node_logs: &[NodeLog]) -> Vec<UnrecordedGrant> {
-        let Some((owners, watches)) = &self.env.owners_and_watches else { return Vec::new() };
+    /// Checks the Redis, Dapr, watch and mutex clients against the log, and adds the calls of the last to `history`.
+    /// Returns the grants and waits that `history` lacks.
+    fn check_against_timeline(&self, node_logs: &[NodeLog], history: &mut History) -> Vec<UnrecordedGrant> {
+        let (owners_and_watches, mutex_clients) = (&self.env.owners_and_watches, &self.env.mutex_clients);
+        let mut grants = Vec::new();
+        if owners_and_watches.is_none() && mutex_clients.is_none() {
+            return grants;
+        }
         let complete_logs = node_logs.iter().filter(|log| log.is_complete());
         let Some(log) = complete_logs.max_by_key(|log| log.committed_entries().count()) else {
-            self.env.monitor.record_violation("no complete log to check Redis, Dapr and watches against".to_owned());
-            return Vec::new();
+            self.env.monitor.record_violation("no complete log to check the clients of other APIs against".to_owned());
+            return grants;
         };
-        let timeline = Timeline::replay(log, owners.used_locks());
-        watches.check(&timeline.events);
-        owners.check(&timeline)
+        let timeline = Timeline::replay(log, owners_and_watches.iter().flat_map(|(owners, _)| owners.used_locks()));
+        if let Some((owners, watches)) = owners_and_watches {
+            watches.check(&timeline.events);
+            grants.extend(owners.check(&timeline));
+        }
+        if let Some(clients) = mutex_clients {
+            grants.extend(clients.check(&timeline, self.is_fault_free(), &mut history.records));
+        }
+        grants
+    }
+
+    /// Returns whether the nodes stayed healthy and connected, at a single site.
+    fn is_fault_free(&self) -> bool {
+        self.env.options.only_fault == Some(SimFault::ClientKill)
+            && self.injected_faults.iter().all(|injected| injected.fault == SimFault::ClientKill)
+            && self.membership.is_none()
+            && self.env.topology.round_trip_max_ms() == 0
     }
 
     /// Checks that one node's skewed wall clock does not push fencing tokens ahead of real time (RULES.md, M100). The

@@ -30,6 +30,7 @@ use super::host::{ClientHost, NodeHost, client_name, client_options, data_dir, n
 use super::init;
 use super::links::{HostPair, LinkFault, LinkFaults};
 use super::monitor::Monitor;
+use super::mutex::{self, MutexClients};
 use super::operator::{self, Operator};
 use super::options::SimOptions;
 use super::topology::{Topology, initial_node_count, set_initial_node_count};
@@ -82,7 +83,9 @@ pub(super) struct SimEnv<'a> {
     pub(super) websocket_checker: Option<HoldChecker>,
     /// The Redis and Dapr clients and the watches. `None` if the run has WebSocket clients instead.
     pub(super) owners_and_watches: Option<(OwnerClients, Watches)>,
-    /// The hosts of the WebSocket, Redis, Dapr and watch clients, which are subject to link faults.
+    /// `None` if the run has no clients of `Lock`, `Renew` and `Unlock`.
+    pub(super) mutex_clients: Option<MutexClients>,
+    /// The hosts of the WebSocket, Redis, Dapr, mutex and watch clients, which are subject to link faults.
     pub(super) api_hosts: Vec<&'static str>,
     all_nodes_at_max_level: bool,
     link_faults: LinkFaults,
@@ -125,6 +128,7 @@ impl SimEnv<'_> {
             access_admin: None,
             websocket_checker: None,
             owners_and_watches: None,
+            mutex_clients: None,
             api_hosts: Vec::new(),
             all_nodes_at_max_level: true,
             link_faults: LinkFaults::default(),
@@ -140,7 +144,8 @@ impl SimEnv<'_> {
         // In some seeds one node simulates an older build. The cluster runs at the lowest format level among its nodes.
         let cluster_level =
             if random.random_ratio(1, 4) { random.random_range(LEVEL_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
-        let cluster_level = options.format_level.unwrap_or(if options.websocket { LEVEL_MAX } else { cluster_level });
+        let cluster_level =
+            options.format_level.unwrap_or(if options.forces_anonymous_clients() { LEVEL_MAX } else { cluster_level });
         env.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
         env.monitor.log(format_args!("latency {base_latency:?} level {cluster_level} {:?}", env.tuning.lock()));
         env.monitor.log(format_args!("{:?} {:?}", env.topology, env.skewed_clock));
@@ -156,7 +161,7 @@ impl SimEnv<'_> {
         // Use a separate generator, so that the seeds without access tokens are unaffected. At lower levels, a delayed
         // change of access can undo a later one.
         let mut access_random = StdRng::seed_from_u64(options.seed.reverse_bits());
-        if access_random.random() && cluster_level >= LEVEL_ACCESS_VERSIONS && !options.websocket {
+        if access_random.random() && cluster_level >= LEVEL_ACCESS_VERSIONS && !options.forces_anonymous_clients() {
             let (monitor, stop) = (env.monitor.clone(), env.stop.clone());
             let admin = AccessAdmin::new(access_random, options.clients, root_dir, monitor, stop);
             admin.add_hosts(&mut env.sim);
@@ -191,6 +196,9 @@ impl SimEnv<'_> {
         if env.websocket_checker.is_none() {
             env.add_owners_and_watches(cluster_level, workload.lock_count);
         }
+        if env.access_admin.is_none() && cluster_level >= LEVEL_HOLD_SEND_ORDER && options.includes_mutex_clients() {
+            env.add_mutex_clients(workload.lock_count);
+        }
         env
     }
 
@@ -204,6 +212,13 @@ impl SimEnv<'_> {
         owners.add_closer(&mut self.sim, format_level, &mut random, &self.stop);
         self.api_hosts.extend(by_owner::HOSTS.into_iter().chain([watches::HOST_NAME]));
         self.owners_and_watches = Some((owners, watches));
+    }
+
+    fn add_mutex_clients(&mut self, lock_count: u32) {
+        let clients = MutexClients::new(self.monitor.clone(), lock_count, self.options.clock_ppm);
+        clients.add_hosts(&mut self.sim, StdRng::seed_from_u64(self.options.seed.rotate_left(29)), &self.stop);
+        self.api_hosts.extend(mutex::HOSTS);
+        self.mutex_clients = Some(clients);
     }
 
     fn add_node(&mut self, id: u64, format_level_max: u32, random: &mut StdRng) {

@@ -24,6 +24,7 @@ mod lagging_follower;
 mod links;
 mod membership;
 mod monitor;
+mod mutex;
 mod net;
 mod operator;
 mod options;

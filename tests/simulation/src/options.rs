@@ -36,6 +36,9 @@ pub struct SimOptions {
     pub round_trip_ms: Option<u64>,
     /// Forces WebSocket clients, which rules out access tokens. If false, the seed determines whether they run.
     pub websocket: bool,
+    /// Whether clients of `Lock`, `Renew` and `Unlock` run. `Some(true)` rules out access tokens. If `None`, the seed
+    /// determines it.
+    pub mutex: Option<bool>,
     /// Number of nodes that bootstrap the cluster. If `None`, the seed determines it.
     pub voters: Option<u64>,
     /// What followers lack when the persistent faults begin. If `None`, the seed determines it.
@@ -75,6 +78,16 @@ impl SimOptions {
         self.seed % 5 >= 2
     }
 
+    /// Returns whether clients of `Lock`, `Renew` and `Unlock` run, provided that the run uses no access tokens.
+    pub(super) fn includes_mutex_clients(&self) -> bool {
+        self.mutex.unwrap_or(self.seed % 7 >= 4)
+    }
+
+    /// Returns whether the options demand clients that need a recent format level and have no access token.
+    pub(super) fn forces_anonymous_clients(&self) -> bool {
+        self.websocket || self.mutex == Some(true)
+    }
+
     /// Default for `clock_ppm`: half of the server's `drift-max`, so that no two clocks drift apart faster than that
     /// limit.
     pub const CLOCK_PPM_DEFAULT: u32 = 500;
@@ -95,6 +108,7 @@ impl SimOptions {
             format_level: None,
             round_trip_ms: None,
             websocket: false,
+            mutex: None,
             voters: None,
             backlog: None,
             rounds: None,

@@ -11,10 +11,17 @@ fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
     run_sim_as_drawn(&[&["--voters", "3", "--backlog", "none", "--rounds", "0", "--ask", "none"], args].concat())
 }
 
+/// Runs `sim` without the clients of `Lock`, unless `args` has `--mutex true`. They would change the timing that the seeds
+/// in these tests were chosen for.
 fn run_sim_as_drawn(args: &[&str]) -> Result<(Output, Value)> {
     let dir = tempfile::tempdir()?;
     let json = dir.path().join("summary.json");
-    let output = Command::new(env!("CARGO_BIN_EXE_sim")).args(args).arg("--json").arg(&json).output()?;
+    let output = Command::new(env!("CARGO_BIN_EXE_sim"))
+        .args(["--mutex", "false"])
+        .args(args)
+        .arg("--json")
+        .arg(&json)
+        .output()?;
     let text = std::fs::read_to_string(&json).with_context(|| format!("{output:?}"))?;
     Ok((output, serde_json::from_str(&text)?))
 }
@@ -203,6 +210,38 @@ fn websocket_holds_keep_guarantees_under_faults() {
     assert!(output.status.success(), "{}", violations_text(&summary));
     for event in ["granted", "granted-in-first-long-poll", "renewed", "abandoned", "cut"] {
         assert!(summary["websocket_events"][event].as_u64() > Some(0), "{event}: {summary}");
+    }
+}
+
+#[test]
+fn lock_renew_and_unlock_keep_their_promises_under_faults() {
+    let args = "--seeds 2 --seed 1 --steps 8000 --clients 3 --round-trip 0 --persistent none --mutex true";
+    let (output, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+    for case in [
+        "locked",
+        "locked-after-long-wait",
+        "busy",
+        "busy-after-wait",
+        "renewed",
+        "renew-lost",
+        "unlocked",
+        "unlocked-again",
+        "unlock-lost",
+        "undecided",
+    ] {
+        assert!(summary["cases"][format!("mutex-grpc/{case}")].as_u64() > Some(0), "{case}: {}", summary["cases"]);
+    }
+    assert!(summary["cases"]["mutex-http/unlocked"].as_u64() > Some(0), "{}", summary["cases"]);
+}
+
+/// Only a run without faults of nodes or links checks how soon that happens.
+#[test]
+fn request_of_a_failed_lock_is_removed_at_once() {
+    let args = "--seed 1 --once --clients 3 --voters 3 --round-trip 0 --fixed-members --only client-kill --mutex true";
+    let cases = passing_cases(args).unwrap();
+    for protocol in ["grpc", "http"] {
+        assert!(cases[format!("mutex-{protocol}/request-removed")].as_u64() > Some(0), "{cases}");
     }
 }
 

@@ -21,7 +21,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
                 let acknowledged: &mut usize = renewed.entry(lease).or_default();
                 *acknowledged += 1;
                 let renewals = log.renewals.get(&lease).into_iter().flatten();
-                renewals.filter(|(_, renewed)| matches!(renewed, RenewOutcome::Alive { .. })).count() >= *acknowledged
+                let count = renewals.filter(|(_, renewed)| matches!(renewed, RenewOutcome::Alive { .. })).count();
+                count + log.hold_renewal_counts.get(&lease).unwrap_or(&0) >= *acknowledged
             }),
             // A denied request must not have been granted: no client would be aware of the grant.
             (Call::Acquire(acquire), Response::Held | Response::WaitEnded | Response::Deadlock) => {
@@ -38,7 +39,12 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 fn is_confirmed_by_log(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -> Option<bool> {
     match (&record.call, &record.response) {
         (Call::Acquire(acquire), Response::Granted { token, .. }) => log_contains_grant(facts, log, acquire, *token),
-        (Call::Release(release), Response::Released(true)) => Some(is_released_once(log, release.token, false)),
+        (Call::Release(release), Response::Released(true)) => {
+            let request =
+                facts.tokens.get(&release.token).and_then(|history| history.first_acquire()?.granted_request());
+            let is_released_hold = request.is_some_and(|request| log.released_holds.contains(&request));
+            Some(is_released_hold || is_released_once(log, release.token, false))
+        }
         (Call::ForceRelease(release), Response::Released(true)) => Some(is_released_once(log, release.token, true)),
         (Call::OpenSession(open), Response::Opened { .. }) => {
             parse_lease_id(&open.session).map(|session| log.session_opens.contains_key(&session))

@@ -1,6 +1,6 @@
 //! Indexes the checker's input once for use by all checks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::discriminant;
 
 use leasehold_state_machine::{
@@ -94,7 +94,8 @@ pub(super) struct LeaseHistory<'a> {
 fn guaranteed_ttl_ms(record: &Record) -> Option<u64> {
     match (&record.call, &record.response) {
         // A grant cannot precede its request, so the full TTL counts from the send even if the response reports less.
-        (Call::Acquire(acquire), Response::Granted { .. }) => Some(acquire.ttl_ms),
+        // `Lock` reports more, because it includes the wait.
+        (Call::Acquire(acquire), Response::Granted { left_ms, .. }) => Some(acquire.ttl_ms.max(*left_ms)),
         // A retry finds the session already open and does not extend it.
         (Call::OpenSession(open), Response::Opened { left_ms }) => Some(open.ttl_ms.min(*left_ms)),
         (Call::Renew(renew), Response::Renewed { left_ms }) => Some(renew.ttl_ms.max(*left_ms)),
@@ -138,6 +139,10 @@ pub(super) struct LogFacts<'a> {
     pub(super) cancels: BTreeMap<RequestId, Vec<AppliedCommand<'a>>>,
     pub(super) releases: BTreeMap<u64, Vec<AppliedRelease<'a>>>,
     pub(super) renewals: BTreeMap<LeaseId, Vec<(AppliedCommand<'a>, RenewOutcome)>>,
+    /// Number of `Hold` commands that renewed each lease.
+    pub(super) hold_renewal_counts: BTreeMap<LeaseId, usize>,
+    /// The holds that an `EndHold` released. They are not in `releases`, because each repeat also reports success.
+    pub(super) released_holds: BTreeSet<RequestId>,
     /// Each session open, including duplicates, with the remaining TTL that it reported.
     pub(super) session_opens: BTreeMap<LeaseId, Vec<(AppliedCommand<'a>, u64)>>,
     pub(super) closes: BTreeMap<LeaseId, Vec<AppliedCommand<'a>>>,
@@ -288,6 +293,8 @@ impl<'a> LogFacts<'a> {
             cancels: BTreeMap::new(),
             releases: BTreeMap::new(),
             renewals: BTreeMap::new(),
+            hold_renewal_counts: BTreeMap::new(),
+            released_holds: BTreeSet::new(),
             session_opens: BTreeMap::new(),
             closes: BTreeMap::new(),
             lease_by_token: BTreeMap::new(),
@@ -331,6 +338,12 @@ impl<'a> LogFacts<'a> {
                 for (requested, result) in renew.leases.iter().zip(all) {
                     self.renewals.entry(requested.lease).or_default().push((applied, *result));
                 }
+            }
+            (Operation::Hold(hold), Outcome::Granted(granted)) if hold.token.is_some() => {
+                *self.hold_renewal_counts.entry(granted.lease).or_default() += 1;
+            }
+            (Operation::EndHold(end), Outcome::Released(locks)) if locks.iter().any(|lock| lock.released) => {
+                self.released_holds.insert(end.request);
             }
             (Operation::OpenSession(open), Outcome::SessionOpened(OpenSessionOutcome { left_ms })) => {
                 self.session_opens.entry(open.session).or_default().push((applied, *left_ms));
