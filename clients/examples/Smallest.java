@@ -8,7 +8,7 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.function.*;
 import java.util.regex.Pattern;
 
-/** A minimal lock client that uses only the standard library and follows the client rules in docs/http.md. */
+/** A minimal lock client that uses only the standard library and follows the steps in docs/reference/http.md. */
 class Smallest {
     static final List<String> NODES = Arrays.asList(System.getenv().getOrDefault("LEASEHOLD_HTTP", "127.0.0.1:7402").split(","));
     static final Set<Integer> FINAL_STATUSES = Set.of(200, 400, 401, 403, 405, 409, 413, 415, 429);

@@ -1,4 +1,4 @@
-// A minimal lock client that uses only the standard library and follows the client rules in docs/http.md.
+// A minimal lock client that uses only the standard library and follows the steps in docs/reference/http.md.
 
 import { setTimeout as sleep } from "node:timers/promises";
 

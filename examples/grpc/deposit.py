@@ -6,22 +6,24 @@ import sys
 import time
 
 import bank
-from client import LockLost, lock
+import grpc
+from client import lock
 
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(0))  # an exit releases the lock
 db = bank.connect()
 while True:
     try:
-        with lock("account") as hold:
+        with lock("account") as (token, is_valid):
             with db:
-                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [hold.token])
+                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [token])
                 [(balance,)] = db.execute("SELECT balance FROM account")
             time.sleep(0.02)  # stands for a call to a payment provider
-            hold.check()
+            if not is_valid():
+                continue
             with db:
-                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [hold.token])
+                db.execute("INSERT INTO leasehold_fence VALUES ('account', ?)", [token])
                 db.execute("UPDATE account SET balance = ?", [balance + 10])
                 db.execute("INSERT INTO deposits VALUES (10)")
             print(f"balance {balance} -> {balance + 10}")
-    except (LockLost, sqlite3.IntegrityError) as error:
+    except (grpc.RpcError, sqlite3.IntegrityError) as error:
         print(error)

@@ -187,7 +187,8 @@ fn normalize_word(word: &str, before: &[String]) -> String {
         "<span>".to_owned()
     } else if last(1) == "+" && word.len() == 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         "<build>".to_owned()
-    } else if number && (key.ends_with("_ms") || key == "revision" || key == "applied" || key == "term") {
+    } else if number && (key.ends_with("_ms") || key.ends_with("Ms") || ["revision", "applied", "term"].contains(&key))
+    {
         "<number>".to_owned()
     } else if ["leader", "follower"].contains(&word) {
         "<role>".to_owned()

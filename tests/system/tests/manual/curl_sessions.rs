@@ -14,14 +14,26 @@ fn is_curl_installed() -> bool {
     is_installed
 }
 
-/// Runs each block of `curl` commands after the shell code in `prelude`, and returns the number of such blocks.
-fn run_curl_blocks(dev: &DevNode, blocks: &[CodeBlock], prelude: &str) -> Result<usize> {
+/// Returns the value of the JSON field `handle` in `text`.
+fn find_handle(text: &str) -> Option<&str> {
+    text.split_once("\"handle\":")?.1.split('"').nth(1)
+}
+
+/// Runs each block that starts with `program`, compares its output with the next block, and returns the number of such
+/// blocks. `HANDLE` in a command stands for the last lock handle that was printed.
+pub(crate) fn run_session(dev: &DevNode, blocks: &[CodeBlock], program: &str) -> Result<usize> {
     let mut ids = IdMap::default();
+    let mut handle = String::new();
     let mut block_count = 0;
-    for (index, commands) in blocks.iter().enumerate().filter(|(_, block)| block.text.starts_with("curl ")) {
+    for (index, commands) in blocks.iter().enumerate().filter(|(_, block)| block.text.starts_with(program)) {
         let expected = blocks.get(index + 1).filter(|block| block.language == "text");
         let expected = expected.with_context(|| format!("no expected output follows:\n{}", commands.text))?;
-        let printed = dev.run_shell(&format!("{prelude}\n{}", ids.to_run_ids(&commands.text)))?;
+        let script = ids.to_run_ids(&commands.text).replace("HANDLE", &handle);
+        let mut printed = dev.run_shell(&format!("set -e\n{script}"))?;
+        if let (Some(on_page), Some(in_run)) = (find_handle(&expected.text), find_handle(&printed)) {
+            handle = in_run.to_owned();
+            printed = printed.replace(&handle, on_page);
+        }
         ids.compare(&expected.text, &printed).with_context(|| format!("{}prints\n{printed}", commands.text))?;
         block_count += 1;
     }
@@ -34,11 +46,7 @@ fn http_page_session_matches_actual_output() -> Result<()> {
         return Ok(());
     }
     let blocks = code_blocks(include_str!("../../../../docs/http.md"));
-    let dev = DevNode::start()?;
-    // Each block runs in a new shell, so the random ids are created once and then assigned in every shell.
-    let create_ids = &blocks.iter().find(|block| block.heading == "Hold").context("no block creates the ids")?.text;
-    let prelude = dev.run_shell(&format!("set -e\n{create_ids}echo id1=$id1 id2=$id2"))?;
-    let block_count = run_curl_blocks(&dev, &blocks, &prelude)?;
+    let block_count = run_session(&DevNode::start()?, &blocks, "curl ")?;
     ensure!(block_count >= 5, "only {block_count} blocks were found");
     Ok(())
 }
@@ -49,6 +57,6 @@ fn dapr_page_session_matches_actual_output() -> Result<()> {
         return Ok(());
     }
     let blocks = code_blocks(include_str!("../../../../docs/dapr.md"));
-    ensure!(run_curl_blocks(&DevNode::start()?, &blocks, "")? > 0, "no curl commands were found");
+    ensure!(run_session(&DevNode::start()?, &blocks, "curl ")? > 0, "no curl commands were found");
     Ok(())
 }

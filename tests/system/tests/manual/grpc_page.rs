@@ -4,8 +4,7 @@ use std::os::unix::fs::symlink;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use leasehold_system_tests::transcript::IdMap;
-use leasehold_system_tests::{CodeBlock, DevNode, code_blocks};
+use leasehold_system_tests::{DevNode, code_blocks};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually, leasehold_binary};
 use leasehold_testkit::third_party::tools;
 use leasehold_testkit::workspace_root;
@@ -13,13 +12,14 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::cluster_script::ClusterScript;
+use crate::curl_sessions::run_session;
 use crate::recipes::host::Host;
 
 const PAGE: &str = include_str!("../../../../docs/grpc.md");
 const EXAMPLE_README: &str = include_str!("../../../../examples/grpc/README.md");
 /// The TTL that client.py requests.
 const TTL_MS: u64 = 10_000;
-/// What client.py prints after each successful check of its lock.
+/// What work.py prints after each successful check of its lock.
 const WORKING: &str = "working under fencing token";
 
 fn is_grpcurl_installed() -> bool {
@@ -58,15 +58,11 @@ fn documented_grpcurl_commands_succeed() -> Result<()> {
     if !is_grpcurl_installed() {
         return Ok(());
     }
-    let blocks = code_blocks(PAGE);
-    let session = |language: &str| -> String {
-        let is_wanted = |block: &&CodeBlock| block.heading == "Hold a lock" && block.language == language;
-        blocks.iter().filter(is_wanted).map(|block| block.text.as_str()).collect()
-    };
+    let mut blocks = code_blocks(PAGE);
+    blocks.retain(|block| block.heading == "Lock and unlock");
     let dev = DevNode::start()?;
-    let printed = dev.run_shell(&format!("set -e\n{}", session("sh")))?;
-    ensure!(printed.contains("\"released\": true"), "{printed}");
-    IdMap::default().compare(&session("text"), &printed).with_context(|| printed.clone())?;
+    ensure!(run_session(&dev, &blocks, "grpcurl ")? == 2, "the section should lock, and then renew and unlock");
+    ensure!(dev.holder_token("orders").is_none(), "the lock is still held");
 
     dev.run_shell("leasehold acquire orders --ttl 1h")?;
     let token = dev.holder_token("orders").context("a token")?;
@@ -97,6 +93,16 @@ fn documented_grpcurl_command_uses_tls_and_access_token() -> Result<()> {
     Ok(())
 }
 
+#[test]
+fn example_has_the_documented_service_config_and_length() -> Result<()> {
+    let read = |name: &str| std::fs::read_to_string(workspace_root().join("examples/grpc").join(name));
+    let config = code_blocks(PAGE).into_iter().find(|block| block.language == "json").context("a service config")?;
+    ensure!(config.text == read("service_config.json")?, "docs/grpc.md and service_config.json differ");
+    let line_count = read("client.py")?.lines().count();
+    ensure!(line_count <= 50, "client.py has {line_count} lines, but docs/grpc.md promises 50");
+    Ok(())
+}
+
 /// A stand-in for the checkout, with the stubs that the page's command generates.
 struct Example {
     dir: TempDir,
@@ -119,10 +125,10 @@ impl Example {
         shell(&self.dir, &script.replace("python3 ", &format!("'{}' ", self.python)))
     }
 
-    /// Starts client.py with the addresses of `nodes`.
+    /// Starts work.py with the addresses of `nodes`.
     fn start_client(&self, name: &str, cluster: &ClusterScript, nodes: &[u16]) -> Result<Host> {
         let addresses: Vec<_> = nodes.iter().map(|node| cluster.client_address(*node)).collect();
-        let mut client = self.command(&find_commands(EXAMPLE_README, "client.py")?)?;
+        let mut client = self.command(&find_commands(EXAMPLE_README, "work.py")?)?;
         client.env("LEASEHOLD_ENDPOINTS", addresses.join(","));
         Host::start_unconfigured(name, self.dir.path(), client)
     }
@@ -153,7 +159,7 @@ fn work_count(client: &Host) -> usize {
     client.output().matches(WORKING).count()
 }
 
-/// Applies `fault` to node 1, which the client uses first, and checks that the grant outlasts the TTL.
+/// Applies `fault` to node 1, which gets every third call of the channel, and checks that the grant outlasts the TTL.
 async fn check_client_keeps_lock(fault: &str) -> Result<()> {
     let Some(example) = Example::prepare()? else { return Ok(()) };
     let cluster = start_cluster()?;
@@ -174,18 +180,43 @@ async fn check_client_keeps_lock(fault: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn example_client_keeps_lock_when_its_node_is_killed() -> Result<()> {
+async fn example_client_keeps_lock_when_a_node_is_killed() -> Result<()> {
     check_client_keeps_lock("kill").await
 }
 
 #[tokio::test]
-async fn example_client_keeps_lock_when_its_node_is_frozen() -> Result<()> {
+async fn example_client_keeps_lock_when_a_node_is_frozen() -> Result<()> {
     check_client_keeps_lock("stop").await
 }
 
 #[tokio::test]
-async fn example_client_keeps_lock_when_its_node_is_isolated() -> Result<()> {
+async fn example_client_keeps_lock_when_a_node_is_isolated() -> Result<()> {
     check_client_keeps_lock("isolate").await
+}
+
+/// The channel repeats `Lock` on another node, and the validity of that response counts from the first attempt. After a
+/// wait of more than one TTL, it is over when it arrives, so the client must renew before it starts.
+#[tokio::test]
+async fn example_waiter_works_after_its_node_freezes() -> Result<()> {
+    let Some(example) = Example::prepare()? else { return Ok(()) };
+    let cluster = start_cluster()?;
+    let leasehold = |arguments: &str| {
+        let node = cluster.client_address(3);
+        stdout_of(&mut example.command(&format!("leasehold {arguments} --endpoints {node}"))?)
+    };
+    leasehold("acquire orders --ttl 1h")?;
+    // Node 2 is down for now, so the waiter's call is on node 1.
+    cluster.run_ok(&["kill", "2"])?;
+    let waiter = example.start_client("waiter", &cluster, &[1, 2])?;
+    let lock = wait_for_lock(&cluster, 3, "the waiter is queued", |lock| lock["waiter_count"] == 1).await?;
+    cluster.run_ok(&["up"])?;
+    cluster.run_ok(&["stop", "1"])?;
+    leasehold(&format!("release orders {}", lock["holders"][0]["token"].as_str().context("a token")?))?;
+
+    let has_started = || async { (work_count(&waiter) > 0 || waiter.output().contains("lost orders")).then_some(()) };
+    eventually(2 * CLUSTER_TIMEOUT, "the waiter gets the lock", has_started).await.with_context(|| waiter.output())?;
+    ensure!(work_count(&waiter) > 0, "{}", waiter.output());
+    Ok(())
 }
 
 /// No response reports the loss to the holder, so only its own clock can stop it.
@@ -205,7 +236,7 @@ async fn example_client_without_quorum_stops_before_its_successor_starts() -> Re
     holder.wait_for_exit().await?;
     // The holder may have been paused between one check and its output.
     ensure!(work_count(&holder) <= count + 1, "two clients worked at once:\n{}", holder.output());
-    ensure!(holder.output().contains("LockLost: lost orders"), "{}", holder.output());
+    ensure!(holder.output().contains("lost orders"), "{}", holder.output());
     Ok(())
 }
 

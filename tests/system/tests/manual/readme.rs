@@ -61,7 +61,7 @@ fn readme_lock_from_grpcurl_survives_partition() -> Result<()> {
     let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
     ensure!(output.status.success() && stderr.contains("is cut off from the others"), "{stdout}{stderr}");
     let token = find_token(&stdout.replace('"', " "))?;
-    ensure!(stdout.matches(&token).count() == 2, "Hold and get should show the same token: {stdout}");
+    ensure!(stdout.matches(&token).count() == 2, "Lock and get should show the same token: {stdout}");
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! Holds over HTTP, following the client loop in docs/http.md.
+//! Holds over HTTP, following the client loop in docs/reference/http.md.
 
 use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Tests the minimal clients in clients/examples, which docs/http.md links to.
+//! Tests the minimal clients in clients/examples, which docs/reference/http.md links to.
 
 use std::process::Command;
 
@@ -8,7 +8,7 @@ use leasehold_testkit::third_party::tools;
 
 use super::host::{Host, wait_for_waiters};
 
-const HTTP_PAGE: &str = "http.md";
+const HTTP_PAGE: &str = "reference/http.md";
 const EXAMPLES_DIR: &str = "clients/examples";
 const LOCK_NAME: &str = "orders";
 /// The example file for each language.
@@ -16,10 +16,10 @@ const PROGRAMS: [(&str, &str); 4] =
     [("Python", "smallest.py"), ("JavaScript", "smallest.mjs"), ("Go", "smallest.go"), ("Java", "Smallest.java")];
 
 #[test]
-fn http_page_links_to_every_minimal_client() -> Result<()> {
+fn http_reference_links_to_every_minimal_client() -> Result<()> {
     let page = std::fs::read_to_string(tools::programs_dir().join("../../docs").join(HTTP_PAGE))?;
     for (language, file) in PROGRAMS {
-        let link = format!("[{language}](../{EXAMPLES_DIR}/{file})");
+        let link = format!("[{language}](../../{EXAMPLES_DIR}/{file})");
         ensure!(page.contains(&link), "docs/{HTTP_PAGE} lacks the link {link}");
     }
     Ok(())
