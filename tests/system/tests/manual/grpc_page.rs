@@ -86,7 +86,7 @@ fn documented_grpcurl_command_uses_tls_and_access_token() -> Result<()> {
             &format!("LEASEHOLD_ENDPOINTS={node} LEASEHOLD_SECRET_FILE=secret leasehold {arguments}"),
         )?)
     };
-    as_admin("access grant billing --namespace billing > billing.token")?;
+    as_admin("access grant billing --namespace billing --not-for-redis > billing.token")?;
     let printed = stdout_of(&mut shell(&dir, &find_commands(PAGE, "-cacert")?.replace("127.0.0.1:7400", &node))?)?;
     let lock: Value = serde_json::from_str(&as_admin("get orders --namespace billing -o json")?)?;
     ensure!(lock["holders"][0]["principal"] == "billing", "{printed}\n{lock}");
