@@ -138,15 +138,15 @@ fn response_seeds() -> Vec<Vec<u8>> {
     let renewed = v1::RenewedLease { alive: true, ttl_ms: 1_000, ..Default::default() };
     let revision = Some(v1::Revision { index: 4, ordinal: 1 });
     let holder = v1::Holder { token: 5, owner: "o".into(), left_ms: 5, held_ms: 1, ..Default::default() };
-    let held = v1::Held { name: "a".into(), holders: vec![holder.clone()], waiters: 1, ..Default::default() };
-    let held = Answer::Acquire(v1::AcquireResponse { result: Some(v1::acquire_response::Result::Held(held)) });
+    let busy = v1::Busy { name: "a".into(), holders: vec![holder.clone()], waiters: 1, ..Default::default() };
+    let busy = Answer::Acquire(v1::AcquireResponse { result: Some(v1::acquire_response::Result::Busy(busy)) });
     let info = v1::LockInfo { name: "a".into(), holders: vec![holder], revision: 4, ..Default::default() };
     let event = v1::WatchEvent { revision, name: "a".into(), token: 5, ..Default::default() };
     let watch_response = v1::WatchResponse { from: revision, events: vec![event.clone(), event], progress: revision };
     let retryable_error = v1::Error { code: 14, reason: "NO_LEADER".into(), retry_after_ms: 1, ..Default::default() };
     let calls: [(u8, Vec<(u64, Answer)>); 15] = [
         (0, vec![(0, granted("9", false, vec![grant("a", v1::Mode::Exclusive)]))]),
-        (0, vec![(0, held)]),
+        (0, vec![(0, busy)]),
         (
             0,
             vec![

@@ -140,7 +140,7 @@ pub use report::{LockOutcome, LockReport};
 pub use testing::Fake;
 pub use tokio_util::sync::CancellationToken;
 pub use types::{
-    Acquired, Acquisition, Convert, HeldInfo, LeaseClosed, LockInfoExt, Released, ReleasedLock, Renewed, ValueSet,
+    Acquired, Acquisition, BusyInfo, Convert, LeaseClosed, LockInfoExt, Released, ReleasedLock, Renewed, ValueSet,
 };
 
 #[cfg(doctest)]

@@ -30,7 +30,7 @@ impl LockInfoExt for v1::LockInfo {
 
 /// Why a lock could not be acquired.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct HeldInfo {
+pub struct BusyInfo {
     /// The first lock that could not be acquired.
     pub name: String,
     /// Up to 16 holders. Empty if the lock is in a lock delay, other requests are ahead in the queue, or it is reserved
@@ -44,9 +44,9 @@ pub struct HeldInfo {
     pub delay_left: Duration,
 }
 
-impl From<v1::Held> for HeldInfo {
-    fn from(held: v1::Held) -> Self {
-        let v1::Held { name, holders, waiters, by_self, delay_left_ms, .. } = held;
+impl From<v1::Busy> for BusyInfo {
+    fn from(busy: v1::Busy) -> Self {
+        let v1::Busy { name, holders, waiters, by_self, delay_left_ms, .. } = busy;
         Self { name, holders, waiters, by_self, delay_left: Duration::from_millis(delay_left_ms) }
     }
 }
@@ -57,7 +57,7 @@ pub enum Acquisition {
     /// The caller holds the locks, at least until [`Acquired::deadline`].
     Acquired(Acquired),
     /// A try-lock found a lock held.
-    Held(HeldInfo),
+    Busy(BusyInfo),
     /// The wait ended without a grant.
     TimedOut,
     /// Waiting would deadlock.

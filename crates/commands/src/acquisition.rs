@@ -57,7 +57,7 @@ pub(super) async fn print(
 ) -> Result<Exit, Failure> {
     match acquisition {
         Acquisition::Acquired(acquired) => print_acquired(acquired, format)?,
-        Acquisition::Held(held) => {
+        Acquisition::Busy(held) => {
             let busy = BusyLock::after_try_lock(reporter.client, held.clone()).await;
             print_busy("held", &without_own_grant(busy, own_token), reporter.is_quiet, format)?;
         }

@@ -4,19 +4,19 @@ use std::fmt;
 use std::time::Duration;
 
 use leasehold_cli_support::output::{format_duration, format_duration_ms, sanitize};
-use leasehold_client::{Client, HeldInfo, Holder, LockInfo, LockInfoExt, LockSpec, Mode, Reservation};
+use leasehold_client::{BusyInfo, Client, Holder, LockInfo, LockInfoExt, LockSpec, Mode, Reservation};
 
 /// The holders, reservation, lock delay and queue of a busy lock.
 #[derive(Debug)]
 pub(super) struct BusyLock {
-    pub(super) held: HeldInfo,
+    pub(super) held: BusyInfo,
     /// The reservation that ends first.
     pub(super) reservation: Option<Reservation>,
 }
 
 impl BusyLock {
     /// Reads the lock's reservations, which a denied try-lock does not return. Errors from the cluster are ignored.
-    pub(super) async fn after_try_lock(client: &Client, held: HeldInfo) -> Self {
+    pub(super) async fn after_try_lock(client: &Client, held: BusyInfo) -> Self {
         let may_be_reserved = held.holders.iter().all(|holder| holder.mode() != Mode::Exclusive);
         let lock = if may_be_reserved { client.get(&held.name).await.ok() } else { None };
         Self { held, reservation: lock.and_then(|lock| Self::from(lock).reservation) }
@@ -41,13 +41,13 @@ impl From<LockInfo> for BusyLock {
         let LockInfo { name, holders, waiter_count: waiters, delay_left_ms, reservations, .. } = lock;
         let delay_left = Duration::from_millis(delay_left_ms);
         let reservation = reservations.into_iter().min_by_key(|reservation| reservation.left_ms);
-        Self { held: HeldInfo { name, holders, waiters, by_self: false, delay_left }, reservation }
+        Self { held: BusyInfo { name, holders, waiters, by_self: false, delay_left }, reservation }
     }
 }
 
 impl fmt::Display for BusyLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let HeldInfo { name, holders, waiters, by_self, delay_left } = &self.held;
+        let BusyInfo { name, holders, waiters, by_self, delay_left } = &self.held;
         f.write_str(&sanitize(name))?;
         if let [Holder { owner, token, left_ms, .. }, others @ ..] = holders.as_slice() {
             write!(f, " is held by {} (token {token}, {} left)", sanitize(owner), format_duration_ms(*left_ms))?;

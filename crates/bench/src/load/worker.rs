@@ -209,7 +209,7 @@ impl Worker {
             (AcquireResult::Granted(granted), action) => {
                 self.handle_grant(context, action, latency, granted.grants.first().map_or(0, |grant| grant.token))
             }
-            (AcquireResult::Held(_), AcquireKind::TryLockHeld(_)) => {
+            (AcquireResult::Busy(_), AcquireKind::TryLockHeld(_)) => {
                 context.stats.record_latency(LatencyKind::DeniedTryLock, latency, context.now);
                 context.stats.record_completed(1, context.now);
                 self.state = WorkerState::Idle;

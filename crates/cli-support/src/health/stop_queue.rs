@@ -86,7 +86,7 @@ impl StopQueue {
                     self.entry = Some((grant, is_claim));
                     return Ok(());
                 }
-                Acquisition::Held(held) => held.holders,
+                Acquisition::Busy(busy) => busy.holders,
                 Acquisition::TimedOut | Acquisition::Deadlock(_) => Vec::new(),
             };
             Err(match holders.iter().find_map(|holder| parse_owner(&holder.owner)) {

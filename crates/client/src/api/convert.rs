@@ -24,7 +24,7 @@ use crate::ids::Token;
 use crate::loss::{Loss, reason_if_known};
 use crate::mode::{Exclusive, GrantInfo, LockMode, LockSpec, Shared};
 use crate::runtime::sleep;
-use crate::types::HeldInfo;
+use crate::types::BusyInfo;
 
 /// Why a lock was not upgraded.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum UpgradeFailure {
     /// The wait timed out.
     TimedOut,
     /// A try-upgrade found other holders.
-    Held(HeldInfo),
+    Busy(BusyInfo),
     /// Waiting would deadlock. Usually another holder is already waiting to upgrade, and is blocked by this one.
     Deadlock(Deadlock),
     /// The lock is no longer held.
@@ -197,7 +197,7 @@ impl Conversion {
             Ok(AcquireOutcome::Acquired(acquired)) => {
                 self.complete(acquired.token).ok_or(UpgradeFailure::Failed(Error::Closed))
             }
-            Ok(AcquireOutcome::Held(held)) => Err(UpgradeFailure::Held(held)),
+            Ok(AcquireOutcome::Busy(busy)) => Err(UpgradeFailure::Busy(busy)),
             Ok(AcquireOutcome::TimedOut) => Err(UpgradeFailure::TimedOut),
             Ok(AcquireOutcome::Deadlock(deadlock)) => Err(UpgradeFailure::Deadlock(deadlock)),
             Ok(AcquireOutcome::GrantEnded(reason)) => Err(self.record_loss(reason)),

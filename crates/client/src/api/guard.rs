@@ -15,7 +15,7 @@ use crate::ids::{LeaseId, SessionId, Token};
 use crate::loss::Loss;
 use crate::mode::{Exclusive, LockMode, Permits, Shared};
 use crate::runtime::wait_until_near_expiry;
-use crate::types::{HeldInfo, Released, ValueSet};
+use crate::types::{BusyInfo, Released, ValueSet};
 
 /// A held lock. The client renews it until the guard is released, dropped or lost. The type parameter is the lock mode:
 /// [`Exclusive`], [`Shared`] or [`Permits`].
@@ -244,14 +244,14 @@ pub enum TryAcquire<G = Guard> {
     /// The caller holds the lock.
     Acquired(G),
     /// The lock is held or reserved, or others are ahead in its queue.
-    Held(HeldInfo),
+    Busy(BusyInfo),
 }
 
 impl<G> TryAcquire<G> {
     pub(crate) fn from_outcome(outcome: TryLockOutcome, guard: impl FnOnce(GuardCore) -> G) -> Self {
         match outcome {
             TryLockOutcome::Acquired(core) => Self::Acquired(guard(core)),
-            TryLockOutcome::Held(held) => Self::Held(held),
+            TryLockOutcome::Busy(busy) => Self::Busy(busy),
         }
     }
 
@@ -259,7 +259,7 @@ impl<G> TryAcquire<G> {
     pub fn map<T>(self, make: impl FnOnce(G) -> T) -> TryAcquire<T> {
         match self {
             Self::Acquired(guard) => TryAcquire::Acquired(make(guard)),
-            Self::Held(held) => TryAcquire::Held(held),
+            Self::Busy(busy) => TryAcquire::Busy(busy),
         }
     }
 
@@ -267,7 +267,7 @@ impl<G> TryAcquire<G> {
     pub fn acquired(self) -> Option<G> {
         match self {
             Self::Acquired(guard) => Some(guard),
-            Self::Held(_) => None,
+            Self::Busy(_) => None,
         }
     }
 }

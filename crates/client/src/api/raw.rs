@@ -69,7 +69,7 @@ pub(crate) async fn acquire_raw(
     let wait_deadline = deadline_for_wait(inner, wait);
     match execute_acquire(inner, spec, wait, wait_deadline, None).await? {
         AcquireOutcome::Acquired(acquired) => Ok(Acquisition::Acquired(acquired)),
-        AcquireOutcome::Held(held) => Ok(Acquisition::Held(held)),
+        AcquireOutcome::Busy(busy) => Ok(Acquisition::Busy(busy)),
         AcquireOutcome::TimedOut => Ok(Acquisition::TimedOut),
         AcquireOutcome::Deadlock(deadlock) => Ok(Acquisition::Deadlock(deadlock)),
         AcquireOutcome::GrantEnded(reason) => Err(Error::NotHeld { reason: reason_if_known(reason) }),

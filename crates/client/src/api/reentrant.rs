@@ -17,7 +17,7 @@ use crate::hold::acquire::execute::deadline_for_wait;
 use crate::hold::acquire::request::Wait;
 use crate::loss::Loss;
 use crate::runtime::with_timeout;
-use crate::types::{HeldInfo, Released};
+use crate::types::{BusyInfo, Released};
 
 /// A lock that its holder in this process can acquire again; see [`Client::reentrant`]. It is cheap to clone. All
 /// instances with the same name and client are the same lock.
@@ -76,12 +76,12 @@ impl ReentrantLock {
     }
 
     /// Reacquires the lock, or acquires it if it is available immediately. While another task of the same actor is
-    /// requesting the lock, the result is `Held`, with no holder.
+    /// requesting the lock, the result is `Busy`, with no holder.
     pub async fn try_acquire(&self, holder: &Actor) -> Result<TryAcquire<ReentrantGuard>, Error> {
         let entry = self.slot_ref(holder);
         let Ok(mut slot) = entry.slot.try_lock() else {
-            let held = HeldInfo { name: self.name.to_string(), ..HeldInfo::default() };
-            return Ok(TryAcquire::Held(held));
+            let busy = BusyInfo { name: self.name.to_string(), ..BusyInfo::default() };
+            return Ok(TryAcquire::Busy(busy));
         };
         if let Some(held) = self.try_reenter(&slot)? {
             return Ok(TryAcquire::Acquired(held));

@@ -162,7 +162,7 @@ impl State {
     fn held(&self, claim: &Claim) -> AcquireResult {
         let v1::LockInfo { name, holders, waiter_count: waiters, delay_left_ms, .. } = self.lock_info(&claim.name);
         let by_self = !claim.holder.lease.is_empty() && holders.iter().any(|other| other.lease == claim.holder.lease);
-        AcquireResult::Held(v1::Held { name, holders, waiters, by_self, delay_left_ms, ..Default::default() })
+        AcquireResult::Busy(v1::Busy { name, holders, waiters, by_self, delay_left_ms, ..Default::default() })
     }
 
     /// Returns the waits that would form a cycle if `request` were queued at `position`.

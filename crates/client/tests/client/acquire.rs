@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_client::{Acquisition, Client, ClientOptions, Error, LossReason, Wait};
 use leasehold_proto::v1::operation::Operation;
-use leasehold_proto::v1::{Ended, Held, WaitEnded, acquire_response};
+use leasehold_proto::v1::{Busy, Ended, WaitEnded, acquire_response};
 use tonic::Code;
 
 use crate::support::{FakeCluster, ManualTime};
@@ -56,8 +56,8 @@ async fn timed_out_try_lock_is_resent_to_another_node() {
     assert_ne!(call.node, unanswered.node);
     assert_eq!((second.request_id, second.attempt), (first.request_id, 2));
     // The response to the first attempt is now ignored, because a later attempt is in flight.
-    let held = Held { name: "a".to_owned(), ..Default::default() };
-    unanswered.reply_acquire_result(acquire_response::Result::Held(held)).await;
+    let busy = Busy { name: "a".to_owned(), ..Default::default() };
+    unanswered.reply_acquire_result(acquire_response::Result::Busy(busy)).await;
     call.reply_granted(7, 30_000, false).await;
     expect_acquired(acquiring.await.unwrap());
 }

@@ -72,10 +72,10 @@ async fn downgrade_replaces_grant_and_token() {
 async fn failed_upgrade_returns_shared_guard() {
     let (mut cluster, _client, guard) = setup_shared_guard(1).await;
     let upgrading = tokio::spawn(guard.try_upgrade());
-    let held = v1::Held { name: "a".to_owned(), waiters: 2, ..Default::default() };
-    cluster.next_acquire().await.1.reply_acquire_result(acquire_response::Result::Held(held)).await;
+    let busy = v1::Busy { name: "a".to_owned(), waiters: 2, ..Default::default() };
+    cluster.next_acquire().await.1.reply_acquire_result(acquire_response::Result::Busy(busy)).await;
     let failed = upgrading.await.unwrap().unwrap_err();
-    assert!(matches!(failed.why, UpgradeFailure::Held(held) if held.waiters == 2));
+    assert!(matches!(failed.why, UpgradeFailure::Busy(busy) if busy.waiters == 2));
 
     let upgrading = tokio::spawn(failed.guard.upgrade());
     let deadlock = v1::Deadlock { cycle: vec![v1::DeadlockStep::default(); 2], more: 0 };

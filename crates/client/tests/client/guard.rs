@@ -160,8 +160,8 @@ async fn try_lock_waits_for_release_of_own_dropped_guard() {
             release = Some(call);
         } else {
             let holders = vec![v1::Holder { token: 7, ..Default::default() }];
-            let held = v1::Held { name: "a".to_owned(), holders, ..Default::default() };
-            call.reply_acquire_result(v1::acquire_response::Result::Held(held)).await;
+            let busy = v1::Busy { name: "a".to_owned(), holders, ..Default::default() };
+            call.reply_acquire_result(v1::acquire_response::Result::Busy(busy)).await;
         }
     }
     release.expect("expected a release").reply_released(true, LossReason::Unspecified).await;

@@ -230,7 +230,7 @@ async fn send_acquire<L>(
     match job.wait {
         Wait::Try => match request.try_acquire().await? {
             TryAcquire::Acquired(guard) => Ok(Some(guard)),
-            TryAcquire::Held(held) => {
+            TryAcquire::Busy(held) => {
                 if !job.is_quiet {
                     print_notice(&format!("leasehold: {}", BusyLock::after_try_lock(client, held).await));
                 }

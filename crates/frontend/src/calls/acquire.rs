@@ -51,7 +51,7 @@ impl GuardedResponse {
     pub(crate) fn result_label(&self) -> &'static str {
         match &self.response.result {
             Some(AcquireResult::Granted(_)) => "ok",
-            Some(AcquireResult::Held(_)) => "held",
+            Some(AcquireResult::Busy(_)) => "held",
             Some(AcquireResult::WaitEnded(_)) => "wait_ended",
             Some(AcquireResult::Ended(_)) => "ended",
             Some(AcquireResult::Deadlock(_)) => "deadlock",
@@ -61,7 +61,7 @@ impl GuardedResponse {
 
     /// Returns whether the acquire was denied because the lock is held or waiting would deadlock.
     pub(crate) fn is_denied(&self) -> bool {
-        matches!(self.response.result, Some(AcquireResult::Held(_) | AcquireResult::Deadlock(_)))
+        matches!(self.response.result, Some(AcquireResult::Busy(_) | AcquireResult::Deadlock(_)))
     }
 
     /// Returns the response and its still armed guard, for APIs that deliver the response later.

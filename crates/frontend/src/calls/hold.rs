@@ -309,7 +309,7 @@ impl CallHandler {
 
     fn denied_state(&self, client: &ClientContext, response: v1::AcquireResponse) -> State {
         let reason = match self.redact_acquire_response(client, response).result {
-            Some(AcquireResult::Held(held)) => Some(Reason::Held(held)),
+            Some(AcquireResult::Busy(busy)) => Some(Reason::Busy(busy)),
             Some(AcquireResult::Deadlock(deadlock)) => Some(Reason::Deadlock(deadlock)),
             _ => None,
         };

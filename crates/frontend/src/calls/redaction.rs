@@ -30,7 +30,7 @@ impl CallHandler {
         let state = self.node.state();
         match &mut response.result {
             _ if !state.is_token_required() => {}
-            Some(AcquireResult::Held(held)) => {
+            Some(AcquireResult::Busy(held)) => {
                 held.holders
                     .iter_mut()
                     .for_each(|entry| redact_holder_or_waiter(&state, client, &mut entry.lease, &mut entry.actor));

@@ -34,8 +34,8 @@ pub(crate) fn grants(grants: &[GrantedLock]) -> Vec<v1::Grant> {
 pub(crate) fn held_response(held: HeldOutcome) -> v1::AcquireResponse {
     let HeldOutcome { name, holders, waiter_count, by_self, delay_left_ms, min_hold_left_ms } = held;
     let holders = holders.into_iter().map(holder).collect();
-    let held = v1::Held { name, holders, waiters: waiter_count, by_self, delay_left_ms, min_hold_left_ms };
-    acquire_response(AcquireResult::Held(held))
+    let busy = v1::Busy { name, holders, waiters: waiter_count, by_self, delay_left_ms, min_hold_left_ms };
+    acquire_response(AcquireResult::Busy(busy))
 }
 
 pub(crate) fn ended_response(ended: EndedOutcome) -> v1::AcquireResponse {

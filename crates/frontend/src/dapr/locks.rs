@@ -108,7 +108,7 @@ impl DaprLocks {
             self.calls.acquire(message, time, client.identity).await.map_err(to_dapr_error)?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(_)) => Ok(TryLockOutcome { success: true, cancel_guard }),
-            Some(AcquireResult::Held(_)) => Ok(TryLockOutcome { success: false, cancel_guard }),
+            Some(AcquireResult::Busy(_)) => Ok(TryLockOutcome { success: false, cancel_guard }),
             // The command was retried, and the grant from its first attempt has since ended.
             Some(AcquireResult::Ended(_)) => Err(to_dapr_error(SubmitError::OutcomeUnknown.into())),
             // The remaining results apply only to waits, and a try-lock never waits.

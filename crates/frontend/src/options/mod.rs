@@ -33,7 +33,7 @@ pub struct FrontendOptions {
     /// is at this limit.
     pub stream_operations_max: usize,
     /// Maximum unread bytes of large responses on one `Connect` stream. Large responses are those to reads, to renewals
-    /// of many leases, and to acquires that return `Held` or `Deadlock`. Beyond the limit, such responses are replaced
+    /// of many leases, and to acquires that return `Busy` or `Deadlock`. Beyond the limit, such responses are replaced
     /// by an error. A WebSocket that exceeds the limit is closed.
     pub stream_unread_bytes_max: usize,
     /// Maximum unread bytes of large responses across all streams of this node.

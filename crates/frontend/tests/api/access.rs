@@ -199,7 +199,7 @@ async fn anonymous_holder_can_renew_and_release_after_tokens_are_required() {
         .into_inner()
         .result
     {
-        Some(AcquireResult::Held(held)) => assert_eq!((held.holders.len(), held.holders[0].lease.as_str()), (1, "")),
+        Some(AcquireResult::Busy(busy)) => assert_eq!((busy.holders.len(), busy.holders[0].lease.as_str()), (1, "")),
         other => panic!("expected held: {other:?}"),
     }
 }

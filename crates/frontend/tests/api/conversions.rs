@@ -41,7 +41,7 @@ async fn upgrade_requires_sole_holder_and_downgrade_is_immediate() {
         .await
         .unwrap()
         .into_inner();
-    assert!(matches!(response.result, Some(AcquireResult::Held(_))), "{response:?}");
+    assert!(matches!(response.result, Some(AcquireResult::Busy(_))), "{response:?}");
     server.release("a", second.token).await;
     let up = v1::AcquireRequest { attempt: 2, ..conversion_request(first.token, v1::Mode::Exclusive, None) };
     let up = server.acquire_now(up).await;

@@ -111,7 +111,7 @@ async fn denied_try_lock_returns_holder_and_can_be_retried() {
     let State::Refused(rejected) = send_hold(&server, hold_request(2, &["a"])).await.unwrap() else {
         panic!("not rejected")
     };
-    let Some(Reason::Held(held)) = rejected.reason else { panic!("{rejected:?}") };
+    let Some(Reason::Busy(held)) = rejected.reason else { panic!("{rejected:?}") };
     assert_eq!((held.holders[0].owner.as_str(), held.waiters), ("holder 1", 0));
     end_hold(&server, 1).await;
     expect_held_token(&send_hold(&server, hold_request(2, &["a"])).await.unwrap());

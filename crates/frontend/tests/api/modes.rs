@@ -15,10 +15,10 @@ fn permits_request(name: &str, permits: u32, limit: u32) -> v1::AcquireRequest {
     request
 }
 
-async fn expect_busy(server: &Server, request: v1::AcquireRequest) -> v1::Held {
+async fn expect_busy(server: &Server, request: v1::AcquireRequest) -> v1::Busy {
     let response = server.lock_client().acquire(request).await.unwrap().into_inner();
     match response.result {
-        Some(AcquireResult::Held(held)) => held,
+        Some(AcquireResult::Busy(busy)) => busy,
         other => panic!("not held: {other:?}"),
     }
 }

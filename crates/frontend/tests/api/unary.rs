@@ -39,7 +39,7 @@ async fn try_lock_on_held_lock_returns_holder() {
     let server = Server::start().await;
     let (grant, lease) = server.hold_lock("a").await;
     let response = server.lock_client().acquire(acquire_request("a", None)).await.unwrap().into_inner();
-    let Some(AcquireResult::Held(held)) = response.result else { panic!("not held: {response:?}") };
+    let Some(AcquireResult::Busy(busy)) = response.result else { panic!("not busy: {response:?}") };
     assert_eq!((held.name.as_str(), held.waiters), ("a", 0));
     assert_eq!((held.holders[0].token, held.holders[0].owner.as_str()), (grant.token, "tester"));
     assert_eq!(held.holders[0].lease, lease);
@@ -73,7 +73,7 @@ async fn multi_lock_acquire_is_all_or_nothing() {
     let mut both = acquire_request("a", None);
     both.locks.push(v1::LockRequest { name: "b".into(), ..Default::default() });
     let response = server.lock_client().acquire(both.clone()).await.unwrap().into_inner();
-    assert!(matches!(&response.result, Some(AcquireResult::Held(held)) if held.name == "b"), "{response:?}");
+    assert!(matches!(&response.result, Some(AcquireResult::Busy(busy)) if busy.name == "b"), "{response:?}");
     server.release("b", grant.token).await;
     let granted = expect_granted(server.lock_client().acquire(both).await.unwrap().into_inner());
     assert_eq!(granted.grants.len(), 2);

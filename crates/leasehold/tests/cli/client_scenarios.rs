@@ -62,7 +62,7 @@ async fn upgrade_goes_ahead_of_the_queue(a: Client, b: Client) {
     let other_reader = b.lock("x").shared().acquire().await.unwrap();
     let writer = tokio::spawn(b.locks(["x", "y"]).acquire());
     wait_for_waiters(&a, "x", 1).await;
-    let TryAcquire::Held(held) = a.lock("x").shared().try_acquire().await.unwrap() else { panic!("overtook") };
+    let TryAcquire::Busy(held) = a.lock("x").shared().try_acquire().await.unwrap() else { panic!("overtook") };
     assert_eq!((held.holders.len(), held.waiters, held.by_self), (2, 1, true));
     assert!(a.lock("y").acquire_timeout(SHORT).await.unwrap().is_none());
     let upgrading = tokio::spawn(reader.upgrade());

@@ -41,7 +41,7 @@ async fn guards_enforce_shared_permit_and_multi_lock_modes() -> Result<()> {
     let two = ben.lock("shared").shared().acquire().await?;
     ensure!(one.token() < two.token(), "{one:?} then {two:?}");
     let denied = ben.lock("shared").try_acquire().await?;
-    let TryAcquire::Held(held) = denied else { bail!("shared and exclusive at once: {denied:?}") };
+    let TryAcquire::Busy(held) = denied else { bail!("shared and exclusive at once: {denied:?}") };
     ensure!(held.by_self && held.holders.len() == 2, "{held:?}");
     ensure!(held.holders.iter().any(|holder| holder.owner == "anna" && holder.metadata == "reads"), "{held:?}");
 
@@ -54,7 +54,7 @@ async fn guards_enforce_shared_permit_and_multi_lock_modes() -> Result<()> {
 
     let several = [LockSpec::shared("shared"), LockSpec::exclusive("alone"), LockSpec::permits("pool", 1, 3)];
     let denied = anna.locks(several.clone()).try_acquire().await?;
-    ensure!(matches!(&denied, TryAcquire::Held(held) if held.name == "pool"), "{denied:?}");
+    ensure!(matches!(&denied, TryAcquire::Busy(held) if held.name == "pool"), "{denied:?}");
     ensure!(anna.get("alone").await?.holders.is_empty(), "partial grant");
     drop(third);
     let all = with_timeout("the permit comes free", anna.locks(several).acquire()).await??;
@@ -82,7 +82,7 @@ async fn force_release_notifies_guard_with_reason() -> Result<()> {
     let expected = Loss::Ended { reason: Some(LossReason::Forced), note: "host is gone".to_owned() };
     ensure!(loss == expected, "{loss:?}");
     ensure!(!lost.release().await?.released, "nothing should be left to release");
-    let TryAcquire::Held(held) = admin.lock("a").try_acquire().await? else { bail!("expected a lock-delay") };
+    let TryAcquire::Busy(held) = admin.lock("a").try_acquire().await? else { bail!("expected a lock-delay") };
     ensure!(held.holders.is_empty() && !held.delay_left.is_zero(), "{held:?}");
 
     let token = several.token_of("c").context("no token for c")?;
@@ -115,7 +115,7 @@ async fn upgrade_and_downgrade_keep_lock_held() -> Result<()> {
 
     // A denied or timed-out upgrade returns the shared guard.
     let failed = anna_guard.try_upgrade().await.err().context("another reader should block the upgrade")?;
-    ensure!(matches!(failed.why, UpgradeFailure::Held(_)), "{failed:?}");
+    ensure!(matches!(failed.why, UpgradeFailure::Busy(_)), "{failed:?}");
     let failed = failed
         .guard
         .upgrade_timeout(Duration::from_millis(300))

@@ -152,7 +152,7 @@ fn response_for_lock(answer: &Answer, name: &str) -> Response {
             // This is the response to a duplicate request, and this lock had already been released by then.
             None => Response::Ended { reason: "no longer among the grants".into() },
         },
-        AcquireResult::Held(_) => Response::Held,
+        AcquireResult::Busy(_) => Response::Held,
         AcquireResult::WaitEnded(_) => Response::WaitEnded,
         AcquireResult::Deadlock(_) => Response::Deadlock,
         AcquireResult::Ended(ended) => Response::Ended { reason: ended.reason().as_str_name().into() },
@@ -172,7 +172,7 @@ mod tests {
     }
 
     fn held_response() -> Answer {
-        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Held(v1::Held::default())) })
+        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Busy(v1::Busy::default())) })
     }
 
     fn granted_response(token: u64) -> Answer {

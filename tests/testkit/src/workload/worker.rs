@@ -89,7 +89,7 @@ impl Worker {
         match choice {
             0..8 => match lock.try_acquire().await? {
                 TryAcquire::Acquired(guard) => self.hold_exclusive(guard, ttl).await,
-                TryAcquire::Held(_) => self.client.get(&name).await.map(drop),
+                TryAcquire::Busy(_) => self.client.get(&name).await.map(drop),
             },
             8..20 => match lock.acquire_timeout(wait).await? {
                 Some(guard) => self.hold_exclusive(guard, ttl).await,

@@ -20,7 +20,7 @@ use crate::mode::LockSpec;
 use crate::options::TTL_DEFAULT;
 use crate::report::LockOutcome;
 use crate::selection::constants::TRY_LOCK;
-use crate::types::{Acquired, HeldInfo};
+use crate::types::{Acquired, BusyInfo};
 
 /// The lease or session to attach the grants to.
 #[derive(Debug, Clone)]
@@ -45,7 +45,7 @@ pub(crate) struct AcquireBuilder {
 #[derive(Debug)]
 enum GuardOutcome {
     Acquired(GuardCore),
-    Held(HeldInfo),
+    Busy(BusyInfo),
     TimedOut,
 }
 
@@ -53,7 +53,7 @@ enum GuardOutcome {
 #[derive(Debug)]
 pub(crate) enum TryLockOutcome {
     Acquired(GuardCore),
-    Held(HeldInfo),
+    Busy(BusyInfo),
 }
 
 impl AcquireBuilder {
@@ -104,14 +104,14 @@ impl AcquireBuilder {
         match self.run(Wait::For(wait)).await? {
             GuardOutcome::Acquired(core) => Ok(Some(core)),
             GuardOutcome::TimedOut => Ok(None),
-            GuardOutcome::Held(_) => Err(Error::server("unexpected try-lock response to an acquire")),
+            GuardOutcome::Busy(_) => Err(Error::server("unexpected try-lock response to an acquire")),
         }
     }
 
     pub(crate) async fn try_acquire(self) -> Result<TryLockOutcome, Error> {
         match self.run(Wait::Try).await? {
             GuardOutcome::Acquired(core) => Ok(TryLockOutcome::Acquired(core)),
-            GuardOutcome::Held(held) => Ok(TryLockOutcome::Held(held)),
+            GuardOutcome::Busy(busy) => Ok(TryLockOutcome::Busy(busy)),
             GuardOutcome::TimedOut => Err(Error::server("unexpected timeout response to a try-lock")),
         }
     }
@@ -181,7 +181,7 @@ impl AcquireBuilder {
 fn to_guard_outcome(outcome: AcquireOutcome, wrap: impl FnOnce(Acquired) -> GuardCore) -> Result<GuardOutcome, Error> {
     match outcome {
         AcquireOutcome::Acquired(acquired) => Ok(GuardOutcome::Acquired(wrap(acquired))),
-        AcquireOutcome::Held(held) => Ok(GuardOutcome::Held(held)),
+        AcquireOutcome::Busy(busy) => Ok(GuardOutcome::Busy(busy)),
         AcquireOutcome::TimedOut => Ok(GuardOutcome::TimedOut),
         AcquireOutcome::Deadlock(deadlock) => Err(Error::Deadlock(deadlock)),
         AcquireOutcome::GrantEnded(_) => Err(Error::server("unexpected conversion response to an acquire")),

@@ -216,7 +216,7 @@ impl<'a> AcquireCall<'a> {
         self.deadlines.on_result();
         let outcome = match result {
             acquire_response::Result::Granted(granted) => return Ok(NextStep::Done(RequestOutcome::Granted(granted))),
-            acquire_response::Result::Held(held) => AcquireOutcome::Held(held.into()),
+            acquire_response::Result::Busy(busy) => AcquireOutcome::Busy(busy.into()),
             acquire_response::Result::Deadlock(deadlock) => AcquireOutcome::Deadlock(deadlock.into()),
             acquire_response::Result::Ended(ended) => AcquireOutcome::GrantEnded(ended.reason()),
             acquire_response::Result::WaitEnded(_) => {

@@ -77,8 +77,8 @@ pub(crate) async fn execute_acquire(
             }
         };
         request.complete();
-        if let AcquireOutcome::Held(held) = &outcome {
-            releasing.retain(|release| held.holders.iter().any(|holder| holder.token == release.token.0));
+        if let AcquireOutcome::Busy(busy) = &outcome {
+            releasing.retain(|release| busy.holders.iter().any(|holder| holder.token == release.token.0));
         }
         match outcome {
             // The grant ended before it could be used. Retry under a new request id.
@@ -94,7 +94,7 @@ pub(crate) async fn execute_acquire(
             }
             // The holder is a guard that this client has dropped, and this request reached the cluster before the
             // guard's release did.
-            AcquireOutcome::Held(_) if !retried && !releasing.is_empty() => {
+            AcquireOutcome::Busy(_) if !retried && !releasing.is_empty() => {
                 retried = true;
                 with_timeout(RELEASE_WAIT, wait_for_releases(&releasing)).await;
             }

@@ -15,7 +15,7 @@ use crate::hold::inner::{CLEANUP_ATTEMPT_TIMEOUT, CLEANUP_TOTAL_TIMEOUT, ClientI
 use crate::ids::{SessionId, Token};
 use crate::mode::LockSpec;
 use crate::runtime::{sleep, with_timeout};
-use crate::types::{Acquired, HeldInfo};
+use crate::types::{Acquired, BusyInfo};
 
 /// The parameters of an acquire request.
 #[derive(Debug, Clone)]
@@ -85,7 +85,7 @@ pub enum Wait {
 #[derive(Debug)]
 pub(crate) enum AcquireOutcome {
     Acquired(Acquired),
-    Held(HeldInfo),
+    Busy(BusyInfo),
     TimedOut,
     Deadlock(Deadlock),
     /// The grant ended before it could be used. For a conversion, this may be the old grant or the new one. Only

@@ -78,7 +78,7 @@ pub(super) fn finish_acquire(
         Ok(acquired) => call.finish_with_label(acquired.result_label()),
         Err(error) => call.fail(client, error),
     }
-    // A `Held` or `Deadlock` response may be large, because it lists the holders or the cycle.
+    // A `Busy` or `Deadlock` response may be large, because it lists the holders or the cycle.
     let may_be_large = acquired.as_ref().is_ok_and(GuardedResponse::is_denied);
     let parts = acquired.map(GuardedResponse::into_parts);
     let pending = PendingResponse::new(id, parts.map(|(response, guard)| (Body::Acquire(response), guard)));

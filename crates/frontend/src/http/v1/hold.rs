@@ -111,7 +111,7 @@ impl<'a> From<&'a State> for HoldJson<'a> {
                 Some(Reason::Deadlock(deadlock)) => {
                     RejectionJson::Deadlock { cycle: deadlock.cycle.iter().map(Into::into).collect() }
                 }
-                Some(Reason::Held(held)) => RejectionJson::Held {
+                Some(Reason::Busy(held)) => RejectionJson::Held {
                     name: &held.name,
                     holders: held.holders.iter().map(Into::into).collect(),
                     waiters: held.waiters,

@@ -174,12 +174,12 @@ impl Execution<'_> {
                 }
                 Ok(EffectOutcome::Acquired(granted.grants, guard))
             }
-            Some(AcquireResult::Held(held))
+            Some(AcquireResult::Busy(held))
                 if held.holders.is_empty() && held.delay_left_ms.max(held.min_hold_left_ms) == 0 =>
             {
                 Ok(EffectOutcome::ReservedForWaiters(held.name))
             }
-            Some(AcquireResult::Held(_)) => Ok(EffectOutcome::Conflict),
+            Some(AcquireResult::Busy(_)) => Ok(EffectOutcome::Conflict),
             // The command was retried, and the grant from its first attempt has since ended.
             Some(AcquireResult::Ended(_)) => Err(CallError::from(SubmitError::OutcomeUnknown).into()),
             _ => Err(CallError::UnexpectedOutcome { command: "Acquire" }.into()),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use leasehold_client::{
-    CancellationToken, Client, ClientOptions, Error, Fake, HeldInfo, LockInfo, LockInfoExt, LockSpec, Loss, MultiGuard,
+    BusyInfo, CancellationToken, Client, ClientOptions, Error, Fake, LockInfo, LockInfoExt, LockSpec, Loss, MultiGuard,
     ReentrantGuard, TryAcquire, Wait, WatchItem, WatchTarget,
 };
 use serde_json::{Value, json};
@@ -41,7 +41,7 @@ macro_rules! acquire {
             Wait::Forever => TryAcquire::Acquired($lock.acquire($($actor)?).await?),
             Wait::For(wait) => match $lock.acquire_timeout($($actor,)? wait).await? {
                 Some(guard) => TryAcquire::Acquired(guard),
-                None => TryAcquire::Held(HeldInfo::default()),
+                None => TryAcquire::Busy(BusyInfo::default()),
             },
         }
     };
@@ -267,7 +267,7 @@ impl Handle {
 
     async fn hold(self: &Rc<Self>, client: Client, request: Request, is_work: bool) -> Result<(), Error> {
         match Box::pin(request.acquire(&client)).await? {
-            TryAcquire::Held(held) => println!("{} busy {}", self.name, describe_busy(&held)),
+            TryAcquire::Busy(held) => println!("{} busy {}", self.name, describe_busy(&held)),
             TryAcquire::Acquired(guard) => {
                 let (token, slot) = match &guard {
                     AnyGuard::Plain(guard) => (guard.grants()[0].token, guard.slot_of(&guard.grants()[0].name)),
@@ -414,7 +414,7 @@ fn error_kind(error: &Error) -> &'static str {
 }
 
 /// The client returns data instead of a message. A timed-out wait has none.
-fn describe_busy(held: &HeldInfo) -> String {
+fn describe_busy(held: &BusyInfo) -> String {
     match held.holders.first() {
         Some(holder) => format!("held by {}", holder.owner),
         None if held.name.is_empty() => "timed out".to_owned(),
