@@ -13,6 +13,17 @@ use super::{WIDEST_LIMITS, rules, ttl_or_default};
 use crate::error::{CallError, CallResult};
 
 const HOLD_ID_DIGITS: usize = 32;
+/// A random id has about 30 runs of equal digits. A version 4 UUID that is zero but for its last digit has 6.
+const PATTERN_RUNS_MAX: usize = 7;
+
+/// Returns whether an id is a constant, a small counter or a repeated pattern. Another process is likely to use the
+/// same one, and both would then hold the lock, with the same fencing token.
+///
+/// A random id or UUID matches with a probability of 2^-64, and one that pads 64 random bits with about 10^-10.
+fn is_plainly_not_random(digits: &[u8; HOLD_ID_DIGITS]) -> bool {
+    let (first_half, second_half) = digits.split_at(HOLD_ID_DIGITS / 2);
+    first_half == second_half || digits.chunk_by(u8::eq).count() <= PATTERN_RUNS_MAX
+}
 
 /// Derives the request id of a hold by hashing its id, so that the request id does not reveal the client's secret.
 pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
@@ -30,6 +41,11 @@ pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
     if count != HOLD_ID_DIGITS {
         // The id is a secret, so the error does not include it.
         return Err(CallError::invalid("id", "must be 128 random bits: 32 hexadecimal digits, or a UUID"));
+    }
+    if is_plainly_not_random(&digits) {
+        let problem =
+            "is not random, so two clients could hold the lock under it: generate 128 random bits for each hold";
+        return Err(CallError::invalid("id", problem));
     }
     let hash = Sha256::new().chain_update(b"leasehold hold ").chain_update(digits).finalize();
     let u64_at = |offset: usize| u64::from_be_bytes(std::array::from_fn(|byte| hash[offset + byte]));
@@ -79,7 +95,40 @@ pub(crate) fn hold_request(
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{Rng, SeedableRng};
+
     use super::*;
+
+    #[test]
+    fn hold_id_that_is_plainly_not_random_is_rejected() {
+        for id in [
+            "00000000-0000-0000-0000-000000000000",
+            "FFFFFFFF-ffff-FFFF-ffff-FFFFFFFFFFFF",
+            "00000000-0000-4000-8000-000000000001",
+            "0000000000000000000000000012d687",
+            "11111111-2222-3333-4444-555555555555",
+            "deadbeefdeadbeefDEADBEEFdeadbeef",
+            "0123456789abcdef0123456789abcdef",
+        ] {
+            let error = hold_id(id).unwrap_err().to_string();
+            assert!(error.starts_with("id: is not random") && !error.contains(id), "{id}: {error}");
+        }
+    }
+
+    #[test]
+    fn random_hold_ids_are_accepted() {
+        let mut random = StdRng::seed_from_u64(1);
+        for _ in 0..20_000 {
+            let bits: u128 = random.random();
+            let uuid_v7 = 0x0199_9999_9999_7000_8000 << 48 | bits & 0x0fff_3fff_ffff_ffff_ffff;
+            // As `leasehold bench` builds them.
+            let with_counter = bits << 64 | 1;
+            for id in [bits, uuid_v7, with_counter].map(|id| format!("{id:032x}")) {
+                assert!(hold_id(&id).is_ok(), "{id}");
+            }
+        }
+    }
 
     #[test]
     fn hold_id_accepts_uuid_formats_and_errors_omit_the_id() {

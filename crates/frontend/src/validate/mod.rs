@@ -121,6 +121,10 @@ pub(crate) fn fencing_token(field: &str, value: u64) -> CallResult<FencingToken>
 
 /// Validates a client-supplied request id, and remaps it if it is in a reserved range.
 pub(crate) fn request_id(value: v1::RequestId) -> CallResult<RequestId> {
+    // Two clients that both left the field unset would receive the same grant.
+    if value.client == 0 {
+        return Err(CallError::invalid("request_id.client", "must not be 0: generate 64 random bits for each process"));
+    }
     let id = RequestId { client: id_ranges::remap_if_reserved(value.client), counter: value.counter };
     rules::check_request_id(id)?;
     Ok(id)

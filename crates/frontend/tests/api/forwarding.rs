@@ -28,7 +28,7 @@ async fn run_lock_calls(follower: &Server) {
 async fn run_hold_calls(follower: &Server) {
     let mut client = HoldServiceClient::new(follower.channel());
     for round in 1..=ROUNDS {
-        let (id, locks) = (format!("{round:032x}"), acquire_request("hold", None).locks);
+        let (id, locks) = (format!("9f86d081884c7d65{round:016x}"), acquire_request("hold", None).locks);
         let hold = v1::HoldRequest { id: id.clone(), locks, ttl_ms: 60_000, ..Default::default() };
         let state = client.hold(hold).await.unwrap().into_inner().state;
         assert!(matches!(state, Some(State::Held(_))), "{state:?}");

@@ -12,14 +12,11 @@ use leasehold_state_machine::{LeaseId, Role};
 use tokio::task::JoinHandle;
 use tonic::{Code, Request, Status};
 
+use crate::http::client::hold_id;
 use crate::server::{Server, acquire_request, code_and_reason, eventually, invalid_field, with_timeout};
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
 const TTL_MS: u64 = 60_000;
-
-fn hold_id(number: u64) -> String {
-    format!("{number:032x}")
-}
 
 fn hold_request(number: u64, locks: &[&str]) -> v1::HoldRequest {
     let locks = locks.iter().map(|&name| v1::LockRequest { name: name.into(), ..Default::default() }).collect();
@@ -298,6 +295,22 @@ async fn circular_wait_between_actors_returns_deadlock() {
         send_hold(&server, with_actor("q", "y", waiting_hold(5, &["a"], 0))).await.unwrap(),
         State::Waiting(_)
     ));
+}
+
+#[tokio::test]
+async fn zero_id_is_rejected_by_every_api() {
+    let server = Server::start().await;
+    let id = "00000000-0000-0000-0000-000000000000";
+    let hold = v1::HoldRequest { id: id.into(), ..hold_request(1, &["a"]) };
+    assert_eq!(invalid_field(send_hold(&server, hold).await), "id");
+    let end = v1::EndHoldRequest { id: id.into(), exit_status: 0 };
+    assert_eq!(invalid_field(HoldServiceClient::new(server.channel()).end_hold(end).await), "id");
+    let request_id = Some(v1::RequestId { client: 0, counter: 1 });
+    let acquire = v1::AcquireRequest { request_id, ..acquire_request("a", None) };
+    assert_eq!(invalid_field(server.lock_client().acquire(acquire).await), "request_id.client");
+    let response = crate::http::client::call(&server, "hold", serde_json::json!({"id": id, "lock": "a"})).await;
+    assert!(response.status == 400 && response.json.to_string().contains("is not random"), "{response:?}");
+    assert!(server.get_lock("a").await.holders.is_empty());
 }
 
 #[tokio::test]

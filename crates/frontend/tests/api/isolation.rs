@@ -189,7 +189,7 @@ async fn waits_are_limited_per_principal() {
     let mut waits: FuturesUnordered<_> = ["lht_a"; 4].into_iter().map(wait).collect();
     let rejected = with_timeout(waits.next()).await.unwrap().unwrap().unwrap_err();
     assert!(rejected.message().contains("principal_waits_max"), "{rejected:?}");
-    let hold = r#"{"id": "0000000000000b0b0000000000000001", "lock": "hot", "ttl_ms": 60000, "wait_ms": 9000}"#;
+    let hold = r#"{"id": "9f86d081884c7d650000000000000001", "lock": "hot", "ttl_ms": 60000, "wait_ms": 9000}"#;
     assert!(
         read_until_closed(
             connect_and_send(server.http_addr, &with_connection_close(&post_request("/v1/hold", "lht_a", hold))).await

@@ -36,8 +36,13 @@ fn rows(entries: &[v1::TopEntry]) -> Vec<(&str, &str, u64, u64)> {
 
 async fn hold(server: &Server, number: u64, name: &str, wait_ms: Option<u64>) -> Result<State, Status> {
     let locks = acquire_request(name, None).locks;
-    let request =
-        v1::HoldRequest { id: format!("{number:032x}"), locks, ttl_ms: 60_000, wait_ms, ..Default::default() };
+    let request = v1::HoldRequest {
+        id: format!("9f86d081884c7d65{number:016x}"),
+        locks,
+        ttl_ms: 60_000,
+        wait_ms,
+        ..Default::default()
+    };
     Ok(HoldServiceClient::new(server.channel()).hold(sent_by("app", request)).await?.into_inner().state.unwrap())
 }
 

@@ -75,7 +75,7 @@ pub(crate) async fn call_ok(server: &Server, name: &str, body: Value) -> Value {
 
 /// Returns a distinct hold id for each number.
 pub(crate) fn hold_id(number: u64) -> String {
-    format!("{:016x}{number:016x}", 0xB0B_u64)
+    format!("9f86d081884c7d65{number:016x}")
 }
 
 /// Builds a hold request with a TTL of one minute.

@@ -13,10 +13,10 @@ use super::client::{call_ok, raw_request};
 use crate::server::{Server, connect};
 
 const SEED_BODIES: [&str; 8] = [
-    r#"{"id":"00000000000000010000000000000001","lock":"a","ttl_ms":300,"wait_ms":1,"send":2}"#,
-    r#"{"id":"00000000-0000-0001-0000-000000000002","locks":["a",{"name":"b","mode":"shared"}],"ttl_ms":"300"}"#,
-    r#"{"id":"00000000000000010000000000000003","locks":[{"name":"c","permits":1,"limit":5}],"token":"12","ttl_ms":300}"#,
-    r#"{"id":"00000000000000010000000000000001"}"#,
+    r#"{"id":"9f86d081884c7d650000000000000001","lock":"a","ttl_ms":300,"wait_ms":1,"send":2}"#,
+    r#"{"id":"9f86d081-884c-7d65-0000-000000000002","locks":["a",{"name":"b","mode":"shared"}],"ttl_ms":"300"}"#,
+    r#"{"id":"9f86d081884c7d650000000000000003","locks":[{"name":"c","permits":1,"limit":5}],"token":"12","ttl_ms":300}"#,
+    r#"{"id":"9f86d081884c7d650000000000000001"}"#,
     r#"{"namespace":"default","prefix":"a","longest_wait_first":true,"page_size":5,"page_token":"161"}"#,
     r#"{"name":"a","after":"12.0"}"#,
     r#"{"name":"a","token":12,"reason":"test","namespace":""}"#,

@@ -118,7 +118,7 @@ impl Probe<'_> {
 
     fn hold_request(&self) -> v1::HoldRequest {
         let locks = acquire_request(&self.lock_name(), None).locks;
-        v1::HoldRequest { id: session_id(self.id), locks, ttl_ms: 60_000, ..Default::default() }
+        v1::HoldRequest { id: crate::http::client::hold_id(self.id), locks, ttl_ms: 60_000, ..Default::default() }
     }
 
     async fn call_as_setup_client<A, B>(&self, method: &str, request: A) -> B

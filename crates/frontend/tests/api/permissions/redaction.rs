@@ -6,14 +6,15 @@ use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::json;
 
 use super::client::Client;
+use crate::http::client::hold_id;
 use crate::resp::RespClient;
-use crate::server::{Server, acquire_request, expect_granted, release_request, renew_request, session_id};
+use crate::server::{Server, acquire_request, expect_granted, release_request, renew_request};
 
 const REQUIRE_TOKENS: ChangeAccess = ChangeAccess::RequireToken { enabled: true };
 
 /// Acquires a lock, or queues for it, as the actor `main` of the process `process-of-OWNER`.
 async fn send_hold(client: &Client<'_>, number: u64, owner: &str, (namespace, lock): (&str, &str)) -> String {
-    let (id, process) = (session_id(number), format!("process-of-{owner}"));
+    let (id, process) = (hold_id(number), format!("process-of-{owner}"));
     let body = json!({"id": id, "namespace": namespace, "lock": lock, "owner": owner, "client": process, "actor": "main",
         "ttl_ms": 600_000, "wait_ms": 0});
     client.call_http("/v1/hold", Some(body)).await.unwrap()
