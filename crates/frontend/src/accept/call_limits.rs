@@ -55,6 +55,12 @@ impl ConnectionInfo {
         let semaphores = Arc::new(CallSemaphores { waits, streams, status_waits });
         Self { address, tls_status, slot, open_calls: OpenCallCounter::default(), semaphores }
     }
+
+    pub(super) fn has_long_lived_calls(&self) -> bool {
+        let CallSemaphores { waits, streams, status_waits } = &*self.semaphores;
+        let free = waits.available_permits() + streams.available_permits() + status_waits.available_permits();
+        free < WAITS_MAX + STREAMS_MAX + STATUS_WAITS_MAX
+    }
 }
 
 pub(crate) fn remote_address<T>(request: &Request<T>) -> Option<SocketAddr> {

@@ -3,19 +3,17 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::stream::{Stream, unfold};
-use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::runtime;
 use leasehold_platform::descriptors::is_near_fd_limit;
 use leasehold_platform::net::{self, Listener, TlsStatus};
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 use tokio::sync::Semaphore;
-use tokio::time::Sleep;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
@@ -25,6 +23,7 @@ use super::read_throttle::ReadThrottle;
 use super::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
 use super::releases::DeferredEnd;
 use super::request_throttle::OpenCallCounter;
+use super::silence::{CALL_SILENCE_MAX, SilenceTimer};
 use super::slots::{ConnectionSlot, ConnectionSlots};
 use super::streaming::StreamingFlag;
 use crate::calls::CallHandler;
@@ -71,16 +70,14 @@ pub(crate) struct Peer {
     pub(super) open_calls: OpenCallCounter,
 }
 
-/// An accepted connection. Its I/O fails when it is aborted or evicted, when the header deadline expires, or when it is
-/// idle.
-///
-/// A timer fires every `idle_max`. The connection is idle if nothing was read during the last interval and no streaming
-/// response is in progress.
+/// An accepted connection. Its I/O fails when it is aborted or evicted, when the header deadline expires, or when it has
+/// been silent for too long.
 pub(crate) struct Connection {
     stream: net::Connection,
     idle_max: Duration,
-    idle_timer: Option<Pin<Box<Sleep>>>,
-    has_recent_read: bool,
+    silence: SilenceTimer,
+    /// Set only on a gRPC port.
+    grpc: OnceLock<ConnectionInfo>,
     /// Whether any read from the client has completed.
     has_received_data: bool,
     streaming: StreamingFlag,
@@ -134,8 +131,8 @@ impl Acceptor {
                     let connection = Connection {
                         stream,
                         idle_max,
-                        idle_timer: None,
-                        has_recent_read: false,
+                        silence: SilenceTimer::new(idle_max),
+                        grpc: OnceLock::new(),
                         has_received_data: false,
                         streaming: StreamingFlag::default(),
                         abort: Box::pin(slot.close_token.clone().cancelled_owned()),
@@ -176,6 +173,10 @@ impl Connection {
         self.header_deadline.tracker()
     }
 
+    pub(crate) fn idle_timeout(&self) -> Duration {
+        self.idle_max
+    }
+
     /// Reads as many bytes as the read throttle allows.
     fn poll_read_throttled(&mut self, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let Some(credit) = ready!(self.read_throttle.poll_credit(cx, &self.slot))? else {
@@ -194,7 +195,10 @@ impl Connection {
     fn poll_after_write(&mut self, cx: &mut Context<'_>, written: Poll<io::Result<usize>>) -> Poll<io::Result<usize>> {
         match written {
             Poll::Pending if !self.has_received_data => self.poll_idle(cx).map_ok(|()| 0),
-            Poll::Pending => self.abort.as_mut().poll(cx).map(|()| Err(io::ErrorKind::ConnectionAborted.into())),
+            Poll::Pending if self.abort.as_mut().poll(cx).is_ready() => {
+                Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()))
+            }
+            Poll::Pending => self.poll_silence(cx).map(Err),
             written => written,
         }
     }
@@ -207,15 +211,15 @@ impl Connection {
         if self.header_deadline.is_expired(cx) {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
-        let idle_max = self.idle_max;
-        loop {
-            let idle = self.idle_timer.get_or_insert_with(|| Box::pin(tokio::time::sleep(idle_max)));
-            ready!(idle.as_mut().poll(cx));
-            if !std::mem::take(&mut self.has_recent_read) && !self.streaming.is_active() {
-                return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
-            }
-            idle.as_mut().reset(deadline_after(idle_max));
-        }
+        self.poll_silence(cx).map(Err)
+    }
+
+    fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
+        let limit = || match self.grpc.get() {
+            Some(grpc) if grpc.has_long_lived_calls() => Some(CALL_SILENCE_MAX),
+            _ => (!self.streaming.is_active()).then_some(self.idle_max),
+        };
+        self.silence.poll_expired(cx, limit).map(|()| io::ErrorKind::TimedOut.into())
     }
 }
 
@@ -228,7 +232,8 @@ impl AsyncRead for Connection {
         match self.poll_read_throttled(cx, buf) {
             Poll::Ready(result) => {
                 self.header_deadline.record_read(&buf.filled()[before..]);
-                (self.has_recent_read, self.has_received_data) = (true, true);
+                self.silence.record_read();
+                self.has_received_data = true;
                 if result.is_ok() && (buf.filled().len() > before || buf.remaining() == 0) {
                     return Poll::Ready(result);
                 }
@@ -290,6 +295,7 @@ impl Connected for Connection {
 
     /// Called by tonic once per connection. Each request gets a clone of the result.
     fn connect_info(&self) -> ConnectionInfo {
-        ConnectionInfo::new(self.stream.connect_info().remote_addr(), self.stream.tls_status(), Arc::clone(&self.slot))
+        let (address, tls_status) = (self.stream.connect_info().remote_addr(), self.stream.tls_status());
+        self.grpc.get_or_init(|| ConnectionInfo::new(address, tls_status, Arc::clone(&self.slot))).clone()
     }
 }

@@ -4,10 +4,12 @@
 pub(crate) mod call_limits;
 pub(crate) mod call_timeout;
 pub(crate) mod connections;
+pub(crate) mod gzip;
 pub(crate) mod header_deadline;
 pub(crate) mod read_throttle;
 pub(crate) mod rejections;
 mod releases;
 pub(crate) mod request_throttle;
+pub(crate) mod silence;
 pub(crate) mod slots;
 pub(crate) mod streaming;

@@ -63,8 +63,8 @@ pub struct FrontendOptions {
     /// Maximum number of open connections per port. At the limit, a new connection evicts one that is unauthenticated
     /// or exceeds its principal's share. If there is none, the new connection is closed.
     pub connections_max: usize,
-    /// A connection is closed after receiving nothing for this long. Live clients respond to pings, so they are not
-    /// affected.
+    /// A connection is closed after receiving nothing for this long. It outlasts a client that is too busy to respond to
+    /// pings for a minute or two.
     pub idle_timeout: Duration,
     /// How long a shutdown waits for calls and streams to end.
     pub shutdown_timeout: Duration,
@@ -111,7 +111,7 @@ impl Default for FrontendOptions {
             progress_interval: Duration::from_secs(5),
             memory_max: None,
             connections_max: 8_192,
-            idle_timeout: Duration::from_secs(60),
+            idle_timeout: Duration::from_secs(180),
             shutdown_timeout: Duration::from_secs(3),
             http_origins: Vec::new(),
             host_names: Vec::new(),

@@ -15,7 +15,8 @@ use tonic_health::server::{HealthReporter, HealthService};
 
 use super::FrontendError;
 use super::grpc_health::HealthHandler;
-use crate::accept::{call_limits, call_timeout, request_throttle};
+use crate::accept::silence::PING_INTERVAL;
+use crate::accept::{call_limits, call_timeout, gzip, request_throttle};
 use crate::calls::{CallHandler, NodeHealth};
 use crate::grpc;
 
@@ -29,8 +30,6 @@ const CONNECTION_WINDOW_BYTES: u32 = 64 << 20;
 const PENDING_RESETS_MAX: usize = call_limits::CALLS_MAX as usize;
 const LOCAL_RESETS_MAX: usize = 256;
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
-pub(super) const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
-pub(super) const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after `call_max` a call without a response is aborted.
 const CALL_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
@@ -60,7 +59,8 @@ pub(super) fn client_port_routes(
 }
 
 pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
-    let routes = request_throttle::with_throttling(routes.into_axum_router(), calls);
+    let routes = gzip::with_decompression(routes.into_axum_router());
+    let routes = request_throttle::with_throttling(routes, calls);
     let routes = call_timeout::with_timeout(routes, calls.options().call_max + CALL_TIMEOUT_MARGIN);
     Server::builder()
         .max_concurrent_streams(call_limits::CALLS_MAX)
@@ -69,8 +69,8 @@ pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
         .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
         .http2_max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
+        .http2_keepalive_interval(Some(PING_INTERVAL))
+        .http2_keepalive_timeout(Some(calls.options().idle_timeout))
         .add_routes(routes.into())
 }
 

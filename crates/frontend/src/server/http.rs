@@ -17,9 +17,9 @@ use leasehold_consensus::runtime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use super::grpc::{KEEP_ALIVE_INTERVAL, KEEP_ALIVE_TIMEOUT};
 use crate::accept::connections::{Acceptor, Connection, Peer};
 use crate::accept::request_throttle;
+use crate::accept::silence::PING_INTERVAL;
 use crate::calls::CallHandler;
 use crate::http::v1::connect::{self, ShutdownHandle};
 
@@ -63,7 +63,7 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, sh
     let mut builder = Builder::new(TokioExecutor::new());
     builder.http1().max_buf_size(READ_BUFFER_BYTES_MAX);
     let mut http2 = builder.http2();
-    http2.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE_INTERVAL).keep_alive_timeout(KEEP_ALIVE_TIMEOUT);
+    http2.timer(TokioTimer::new()).keep_alive_interval(PING_INTERVAL).keep_alive_timeout(connection.idle_timeout());
     let mut serving = pin!(builder.serve_connection_with_upgrades(TokioIo::new(connection), service));
     // An error only means that the client's connection broke, so it is ignored.
     if stop.run_until_cancelled(serving.as_mut()).await.is_none() {

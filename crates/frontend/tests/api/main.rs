@@ -13,6 +13,8 @@ mod encryption;
 mod failover;
 mod fencing_tokens;
 mod forwarding;
+mod frozen_clients;
+mod gzip;
 mod health;
 mod history;
 mod holds;

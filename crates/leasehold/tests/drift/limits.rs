@@ -42,7 +42,7 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
         "UNTHROTTLED_BYTES",
     ),
     ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/request_throttle.rs", "OPEN_CALLS_MAX"),
-    ("Size of a gRPC request", CALL_LIMITS_PATH, "REQUEST_BYTES_MAX"),
+    ("Size of a gRPC request, uncompressed", CALL_LIMITS_PATH, "REQUEST_BYTES_MAX"),
     ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
     ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
     (
@@ -164,7 +164,7 @@ fn unnamed_limits_table() -> Result<String> {
     let node = FrontendOptions::default();
     let mut rows = vec![
         ["Connections on each gRPC or HTTP port".to_owned(), format_number(node.connections_max as u64)],
-        ["Idle time before a gRPC connection is closed".to_owned(), format!("{} s", node.idle_timeout.as_secs())],
+        ["Silence before a gRPC or HTTP connection is closed".to_owned(), format!("{} s", node.idle_timeout.as_secs())],
         [
             "Events per second for the watches of one principal".to_owned(),
             format_number(node.watch_events_per_second as u64),

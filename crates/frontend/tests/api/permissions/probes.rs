@@ -11,6 +11,7 @@ use leasehold_state_machine::TokenHash;
 use serde_json::json;
 
 use super::client::{Client, is_denial};
+use crate::http::client::hold_id;
 use crate::resp::{Value, bulk};
 use crate::server::{
     acquire_request, expect_granted, open_session_request, release_request, renew_request, session_id,
@@ -118,7 +119,7 @@ impl Probe<'_> {
 
     fn hold_request(&self) -> v1::HoldRequest {
         let locks = acquire_request(&self.lock_name(), None).locks;
-        v1::HoldRequest { id: crate::http::client::hold_id(self.id), locks, ttl_ms: 60_000, ..Default::default() }
+        v1::HoldRequest { id: hold_id(self.id), locks, ttl_ms: 60_000, ..Default::default() }
     }
 
     async fn call_as_setup_client<A, B>(&self, method: &str, request: A) -> B
@@ -149,7 +150,7 @@ impl Probe<'_> {
 
     async fn prepare_hold(&self) -> String {
         let _: v1::HoldResponse = self.call_as_setup_client("HoldService/Hold", self.hold_request()).await;
-        session_id(self.id)
+        hold_id(self.id)
     }
 
     fn mutex_request(&self) -> v1::MutexLockRequest {
@@ -345,7 +346,7 @@ impl Probe<'_> {
             "/v1/lock" | "/v1/history" => (Some(json!({"name": name})), ""),
             "/v1/mutex/lock" => (Some(json!({"name": name})), "handle"),
             "/v1/mutex/renew" | "/v1/mutex/unlock" => (Some(json!({"handle": self.prepare_handle().await})), ""),
-            "/v1/hold" => (Some(json!({"id": session_id(self.id), "lock": name})), r#""held""#),
+            "/v1/hold" => (Some(json!({"id": hold_id(self.id), "lock": name})), r#""held""#),
             "/v1/release" => (Some(json!({"id": self.prepare_hold().await})), r#""released":true"#),
             "/v1/force-release" => (
                 Some(json!({"name": name, "token": self.acquire_lock().await.0, "reason": "stuck"})),
