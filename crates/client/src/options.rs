@@ -250,6 +250,12 @@ impl ClientOptions {
         Ok(())
     }
 
+    /// Returns how long to look for a node with a leader before using one without. A node's status takes 500 ms while a
+    /// member is unreachable, and two may be needed in turn.
+    pub(crate) fn search_timeout(&self) -> Duration {
+        Duration::from_secs(2).min(self.call_timeout / 2)
+    }
+
     pub(crate) fn has_default_endpoints(&self) -> bool {
         self.endpoints == [ENDPOINT_DEFAULT]
     }

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use futures_util::future::select_ok;
 use leasehold_cli_support::output::{format_age_ms, sanitize};
-use leasehold_client::{ClientOptions, Holder, HolderLease, holder_leases};
+use leasehold_client::{Client, ClientOptions, Holder, HolderLease, holder_leases};
 
 /// The estimate is optional, so a node that hangs must not delay the command for long.
 const TIMEOUT: Duration = Duration::from_secs(3);
 const HOLDERS_MAX: usize = 10;
 
 /// Returns one line for each holder, or none if no node reports the leases in time, as with older nodes.
-pub(super) async fn describe_holders(options: &ClientOptions, name: &str, holders: &[Holder]) -> Vec<String> {
+pub(super) async fn describe_holders(client: &Client, name: &str, holders: &[Holder]) -> Vec<String> {
     if holders.is_empty() {
         return Vec::new();
     }
-    let query = |address: &String| {
-        let options = ClientOptions { endpoints: vec![address.clone()], ..options.clone() };
+    let query = |address| {
+        let options = ClientOptions { endpoints: vec![address], ..client.options().clone() }.without_discovery();
         Box::pin(async move { holder_leases(&options, name).await })
     };
-    match tokio::time::timeout(TIMEOUT, select_ok(options.endpoints.iter().map(query))).await {
+    match tokio::time::timeout(TIMEOUT, select_ok(client.known_endpoints().into_iter().map(query))).await {
         Ok(Ok((leases, _))) => describe_leases(holders, &leases),
         Ok(Err(_)) | Err(_) => Vec::new(),
     }

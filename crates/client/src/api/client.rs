@@ -42,7 +42,8 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to all endpoints. Returns as soon as one is usable, or fails after `call_timeout`.
+    /// Connects to all endpoints. Returns as soon as one is usable, or fails after `call_timeout`. If that node has no
+    /// leader, first looks for one that does, for up to 2 s.
     pub async fn connect(options: ClientOptions) -> Result<Self, Error> {
         options.validate()?;
         let timeout = options.call_timeout;
@@ -58,6 +59,7 @@ impl Client {
             };
             return Err(Error::Unavailable { message: inner.endpoints.describe_errors() + advice });
         }
+        inner.wait_for_working_node().await;
         Ok(Self::from_inner(inner))
     }
 

@@ -1,5 +1,6 @@
 //! Cluster administration: status, format level, limits, settings, leadership and membership.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
@@ -18,11 +19,13 @@ use tonic::Code;
 use crate::connection::attempts::{AttemptTracker, Rejection};
 use crate::connection::transport::{self, RpcResult};
 use crate::error::Error;
-use crate::options::ClientOptions;
-use crate::runtime::with_timeout;
+use crate::options::{ClientOptions, is_host_and_port};
+use crate::runtime::{sleep, with_timeout};
 
 /// How long to wait for a response that reports a leader, after one member has responded without one.
 const LEADER_STATUS_TIMEOUT: Duration = Duration::from_millis(500);
+/// A read that takes longer makes the client check whether the node has a leader.
+const SLOW_READ: Duration = Duration::from_millis(100);
 /// Maximum size of a backup response. A backup of 10,000 namespaces that each override every limit is about 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
@@ -192,6 +195,8 @@ pub(super) enum CallKind {
     Idempotent,
     /// A write that is not retried.
     AtMostOnce,
+    /// Retried like a read, but meant for nodes that have no leader yet.
+    Init,
 }
 
 /// Returns an empty response if the nodes that responded are too old for the call.
@@ -212,6 +217,69 @@ pub(super) async fn call_cluster_service<T, F: Future<Output = RpcResult<T>>>(
     call_with_failover(options, kind, |channel| call(ClusterServiceClient::new(channel))).await
 }
 
+/// Returns a node to use instead of the one at `address`, if that one reports no leader and another node of its cluster
+/// reports one.
+async fn find_alternative(options: &ClientOptions, address: &str) -> Option<String> {
+    let discovers = options.dialer.takes_learnt_addresses();
+    if options.endpoints.len() == 1 && !discovers {
+        return None;
+    }
+    let search = async {
+        let status = fetch_status(options, address, StatusRequest::default()).await.ok()?;
+        if status.leader.is_some() || status.cluster_id.is_empty() {
+            return None;
+        }
+        let members =
+            status.nodes.iter().map(|node| &node.address).filter(|other| discovers && is_host_and_port(other));
+        let others: BTreeSet<_> = options.endpoints.iter().chain(members).filter(|other| *other != address).collect();
+        let mut responses = FuturesUnordered::new();
+        for other in others {
+            responses.push(async move { (other, fetch_status(options, other, StatusRequest::default()).await) });
+        }
+        while let Some((other, response)) = responses.next().await {
+            if response.is_ok_and(|other| other.leader.is_some() && other.cluster_id == status.cluster_id) {
+                return Some(other.clone());
+            }
+        }
+        None
+    };
+    with_timeout(options.search_timeout(), Box::pin(search)).await.flatten()
+}
+
+/// Sends one attempt to the node at `address`, or to its alternative: a node without a leader would hold the call for
+/// seconds. Returns the address that was used.
+async fn call_node<T, F: Future<Output = RpcResult<T>>>(
+    options: &ClientOptions,
+    address: &str,
+    kind: CallKind,
+    call: &impl Fn(AuthChannel) -> F,
+) -> (String, Result<T, tonic::Status>) {
+    let call_at = |address: String| {
+        Box::pin(async move {
+            let timeouts = (options.connect_timeout, options.call_timeout);
+            let result = transport::call_on_new_connection(&options.dialer, &address, timeouts, call).await;
+            (address, result)
+        })
+    };
+    let alternative = match kind {
+        CallKind::Init => None,
+        // An abandoned write would have an unknown outcome, so the node is chosen first.
+        CallKind::Idempotent | CallKind::AtMostOnce => find_alternative(options, address).await,
+        CallKind::Read => {
+            let search = async {
+                sleep(SLOW_READ).await;
+                find_alternative(options, address).await
+            };
+            tokio::select! {
+                biased;
+                response = call_at(address.to_owned()) => return response,
+                Some(alternative) = search => Some(alternative),
+            }
+        }
+    };
+    call_at(alternative.unwrap_or_else(|| address.to_owned())).await
+}
+
 /// Tries the endpoints in order until one responds.
 pub(super) async fn call_with_failover<T, F: Future<Output = RpcResult<T>>>(
     options: &ClientOptions,
@@ -220,16 +288,15 @@ pub(super) async fn call_with_failover<T, F: Future<Output = RpcResult<T>>>(
 ) -> Result<T, Error> {
     options.validate()?;
     let mut problems = Vec::new();
-    let mut attempts = AttemptTracker::new(kind != CallKind::Read);
+    let mut attempts = AttemptTracker::new(matches!(kind, CallKind::Idempotent | CallKind::AtMostOnce));
     for address in &options.endpoints {
         if let Err(problem) = transport::wait_for_dns(&options.dialer, address, options.call_timeout).await {
             problems.push(format!("{address}: {problem}"));
             continue;
         }
-        let timeouts = (options.connect_timeout, options.call_timeout);
-        let status = match transport::call_on_new_connection(&options.dialer, address, timeouts, &call).await {
-            Ok(response) => return Ok(response),
-            Err(status) => status,
+        let (address, status) = match call_node(options, address, kind, &call).await {
+            (_, Ok(response)) => return Ok(response),
+            (address, Err(status)) => (address, status),
         };
         let (code, message) = (status.code(), status.message().to_owned());
         let (reason, problem) = (format!("{code:?}"), format!("{address}: {message}"));

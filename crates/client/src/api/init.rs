@@ -32,7 +32,7 @@ pub async fn init_cluster(options: &ClientOptions, restore: Option<&RestoreReque
         async move { node.init(messages).await }
     };
     // As for a read, a rejection holds for all attempts: had an earlier one formed the cluster, a retry would succeed.
-    call_cluster_service(options, CallKind::Read, call).await
+    call_cluster_service(options, CallKind::Init, call).await
 }
 
 fn to_messages(restore: Option<&RestoreRequest>) -> Vec<InitRequest> {

@@ -135,7 +135,14 @@ impl Connection {
             // Pass the timeout to the node, so that it fails the attempt before the client retries elsewhere and the
             // outcome stays known.
             let timeout = resend_timeout.min(remaining);
-            let result = with_timeout(timeout, stream.call(operation.clone(), ceil_millis(timeout))).await;
+            // A retry may go to the node that has just failed, because the client is still connecting to another one.
+            // A read has no outcome to wait for, so it moves as soon as it can.
+            let has_alternative = self.endpoints.wait_until(|table| table.has_alternative_to_failed(stream.endpoint));
+            let result = tokio::select! {
+                biased;
+                result = with_timeout(timeout, stream.call(operation.clone(), ceil_millis(timeout))) => result,
+                () = has_alternative, if !is_write && retry_state.is_failing => continue,
+            };
             let pause = match result {
                 Some(Ok(Answer::Error(error))) => match RetryDecision::from(error) {
                     RetryDecision::Fail(rejection) => return Err(retry_state.attempts.rejection_error(rejection)),

@@ -37,6 +37,8 @@ pub(super) struct EndpointTable {
     has_connected: bool,
     /// Set without a network, where no task would replace a retired stream.
     pub(super) keeps_streams: bool,
+    /// Set until the first poll for the cluster's nodes has ended.
+    pub(super) awaits_discovery: bool,
 }
 
 #[derive(Debug, Default)]
@@ -53,6 +55,8 @@ struct Endpoint {
     previous: Option<(Arc<Stream>, Option<AuthChannel>)>,
     /// Set by a failure, and cleared when the node works again. A new stream alone does not show that.
     has_failed: bool,
+    /// Whether the node has responded to the first ping of any stream.
+    has_responded: bool,
     /// The reason why there is no stream.
     last_error: Option<String>,
     /// The number of consecutive failures that a retry cannot fix, such as a response from a server that is not a node.
@@ -171,11 +175,39 @@ impl EndpointTable {
         self.connected().filter_map(|(_, endpoint)| endpoint.stream.as_ref())
     }
 
-    /// Returns the endpoint to poll for the cluster status, with its connection. A configured endpoint is preferred
-    /// even if it has failed, because its response may show that it has recovered.
-    pub(super) fn pick_for_discovery(&self) -> Option<(EndpointId, AuthChannel)> {
-        let (id, endpoint) = self.connected().min_by_key(|(_, endpoint)| endpoint.is_discovered())?;
-        Some((id, endpoint.channel.clone()?))
+    /// Returns the endpoint that requests use.
+    pub(super) fn selected(&self) -> Option<EndpointId> {
+        self.connected().next().map(|(id, _)| id)
+    }
+
+    /// Returns the first configured endpoint that has a stream, even if it has failed.
+    pub(super) fn first_configured(&self) -> Option<EndpointId> {
+        self.connected().find(|(_, endpoint)| !endpoint.is_discovered()).map(|(id, _)| id)
+    }
+
+    pub(super) fn channel(&self, id: EndpointId) -> Option<AuthChannel> {
+        self.endpoints.get(&id)?.channel.clone()
+    }
+
+    /// Returns whether a new client has found a node that works, or has tried all that it can find.
+    pub(super) fn is_initial_search_over(&self) -> bool {
+        let is_tried = |endpoint: &Endpoint| endpoint.has_responded || endpoint.last_error.is_some();
+        self.connected().next().is_none_or(|(_, endpoint)| endpoint.has_responded && !endpoint.has_failed)
+            || (!self.awaits_discovery && self.endpoints.values().all(is_tried))
+    }
+
+    /// Returns whether the endpoint has failed, and another one can be used instead.
+    pub(super) fn has_alternative_to_failed(&self, id: EndpointId) -> bool {
+        self.endpoints.get(&id).is_some_and(|endpoint| endpoint.has_failed) && !self.are_all_unavailable()
+    }
+
+    /// Records the response to the first ping of a stream. A node that is not ready counts as failed, but keeps its
+    /// stream: otherwise an idle client would reconnect for as long as the node has no leader.
+    pub(super) fn record_first_ping(&mut self, id: EndpointId, is_ready: bool) {
+        if let Some(endpoint) = self.endpoints.get_mut(&id) {
+            endpoint.has_responded = true;
+            endpoint.has_failed |= !is_ready;
+        }
     }
 
     pub(super) fn record_connected(&mut self, stream: Arc<Stream>, channel: Option<AuthChannel>) {

@@ -27,11 +27,12 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 use self::connector::Connector;
+use self::endpoint_table::EndpointTable;
 use self::endpoints::Endpoints;
 use self::stream::Stream;
 use crate::clock::{Clock, Moment};
 use crate::options::ClientOptions;
-use crate::runtime::Spawner;
+use crate::runtime::{Spawner, with_timeout};
 
 /// The connection to a cluster. Lives until the last client, session, guard, watch and background task is dropped.
 #[derive(Debug)]
@@ -67,6 +68,7 @@ impl Connection {
             connector.spawn(leader::search_on_demand(connector.clone()));
         }
         if options.dialer.takes_learnt_addresses() {
+            endpoints.update(|table, _| table.awaits_discovery = true);
             connector.spawn(discovery::run(connector.clone()));
         }
         connection
@@ -86,6 +88,13 @@ impl Connection {
         let (clock, spawner, stop_token) = (options.clock.clone(), Spawner::current(), CancellationToken::new());
         let watch_stop_token = stop_token.child_token();
         Arc::new(Self { options, clock, spawner, endpoints: Arc::new(endpoints), stop_token, watch_stop_token })
+    }
+
+    /// Waits until the first request can go to a node that has a leader. A node without one would hold that request
+    /// until its timeout. If no node has a leader, this returns once all have reported that.
+    pub(crate) async fn wait_for_working_node(&self) {
+        let search = self.endpoints.wait_until(EndpointTable::is_initial_search_over);
+        with_timeout(self.options.search_timeout(), search).await;
     }
 
     pub(crate) fn time_until(&self, deadline: Moment) -> Duration {

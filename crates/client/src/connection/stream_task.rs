@@ -125,14 +125,19 @@ impl StreamTask {
         }
         self.endpoints.record_frame(&self.stream, has_write_result, frame.leader.filter(|_| self.prefers_leader), now);
         self.stream.deliver(frame);
-        match ping {
-            Some(Some(Answer::Error(error))) if Code::from(error.code) == Code::Unavailable => {
-                self.handle_failed_ping(&error.message, pinged_at.unwrap_or(now));
-            }
+        let problem = match &ping {
+            Some(Some(Answer::Error(error))) if Code::from(error.code) == Code::Unavailable => Some(&error.message),
             // An older node rejects the ping as invalid, which shows that it is alive.
-            Some(_) => self.is_ready = Some(true),
-            None if has_write_result => self.is_ready = Some(true),
-            None => {}
+            Some(_) => None,
+            None if has_write_result => None,
+            None => return Ok(()),
+        };
+        match (self.is_ready.replace(problem.is_none()), problem) {
+            (None, _) => {
+                self.endpoints.update(|table, _| table.record_first_ping(self.stream.endpoint, problem.is_none()))
+            }
+            (Some(was_ready), Some(problem)) => self.handle_failed_ping(problem, was_ready, pinged_at.unwrap_or(now)),
+            (Some(_), None) => {}
         }
         Ok(())
     }
@@ -141,9 +146,7 @@ impl StreamTask {
     ///
     /// An abandoned request has an unknown outcome, whereas the node can still report that it had no effect. Calls with
     /// a timeout therefore stay pending, and so do waits that the node cannot have queued because it was never ready.
-    fn handle_failed_ping(&mut self, problem: &str, pinged_at: Moment) {
-        // The first ping is no liveness check. If it counted, an idle client would keep reconnecting.
-        let Some(was_ready) = self.is_ready.replace(false) else { return };
+    fn handle_failed_ping(&self, problem: &str, was_ready: bool, pinged_at: Moment) {
         self.stream.set_problem(problem);
         self.endpoints.update(|table, now| {
             if table.contains(&self.stream) {

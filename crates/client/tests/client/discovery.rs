@@ -1,6 +1,6 @@
 //! Tests of node discovery.
 
-use leasehold_client::{Client, ClientOptions, cluster_status};
+use leasehold_client::{Client, ClientOptions, Error, cluster_status, remove_node};
 use leasehold_proto::v1;
 
 use crate::support::FakeCluster;
@@ -54,4 +54,54 @@ async fn cluster_status_prefers_member_to_node_that_has_yet_to_join() {
         }
         assert_eq!(cluster_status(&ClientOptions::new(&cluster.endpoints)).await.unwrap().node_id, 1);
     }
+}
+
+/// Returns a cluster whose node 0 has lost its leader, and the options of a client that knows only that node.
+async fn cluster_with_isolated_node() -> (FakeCluster, ClientOptions) {
+    let cluster = FakeCluster::start(2).await;
+    let status = status_with_members("c1", &[&cluster.endpoints[0], &cluster.endpoints[1]]);
+    *cluster.cluster_status[0].lock().unwrap() = v1::StatusResponse { leader: None, ..status.clone() };
+    *cluster.cluster_status[1].lock().unwrap() = status;
+    cluster.fail_pings(0, tonic::Code::Unavailable, "NOT_READY");
+    let options = ClientOptions::new([&cluster.endpoints[0]]);
+    (cluster, options)
+}
+
+#[tokio::test]
+async fn first_request_skips_node_without_leader() {
+    let (mut cluster, only_isolated) = cluster_with_isolated_node().await;
+    // The first of several addresses is chosen at random.
+    for options in std::iter::repeat_n(cluster.options(), 8).chain([only_isolated]) {
+        let client = Client::connect(options).await.unwrap();
+        let releasing = tokio::spawn(async move { client.release("a", leasehold_client::Token(1)).await });
+        let (_, call) = cluster.next_release().await;
+        assert_eq!(call.node, 1);
+        call.reply_released(true, v1::LossReason::Unspecified).await;
+        assert!(releasing.await.unwrap().unwrap().released);
+    }
+}
+
+/// The removal has an unknown outcome at a fake node with a leader, and is rejected by one without.
+#[tokio::test]
+async fn administrative_call_skips_node_without_leader_unless_the_other_is_in_another_cluster() {
+    let (cluster, options) = cluster_with_isolated_node().await;
+    let error = remove_node(&options, 3).await.unwrap_err();
+    assert!(matches!(&error, Error::FateUnknown { message } if message.contains(&cluster.endpoints[1])), "{error}");
+    assert!(matches!(remove_node(&options.clone().without_discovery(), 3).await, Err(Error::Refused { .. })));
+    cluster.cluster_status[1].lock().unwrap().cluster_id = "c2".to_owned();
+    assert!(matches!(remove_node(&options, 3).await, Err(Error::Refused { .. })));
+}
+
+#[tokio::test]
+async fn new_member_is_learned_from_the_node_in_use() {
+    let (cluster, options) = cluster_with_isolated_node().await;
+    let new_member = "127.0.0.1:1".to_owned();
+    *cluster.cluster_status[1].lock().unwrap() = status_with_members("c1", &[&cluster.endpoints[1], &new_member]);
+    let client = Client::connect(options).await.unwrap();
+    let learned = async {
+        while !client.known_endpoints().contains(&new_member) {
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_secs(20), learned).await.expect("only node 1 lists the new member");
 }

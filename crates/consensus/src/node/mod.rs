@@ -302,7 +302,8 @@ impl Node {
         others.map(|(id, member)| instance.transport.address_book.client_address(*id, member)).collect()
     }
 
-    /// Returns a receiver that is notified when a peer is found at a new address or becomes reachable again.
+    /// Returns a receiver that is notified when the membership changes, or a peer is found at a new address or becomes
+    /// reachable again.
     #[must_use]
     pub fn watch_addresses(&self) -> watch::Receiver<u64> {
         self.instance().transport.address_book.address_changes()

@@ -107,6 +107,9 @@ impl RaftInstance {
         self.spawn_until_stopped(|node| async move {
             node.transport.address_book.run_discovery(|| membership::peers(&node.raft), &node.transport).await;
         });
+        self.spawn_until_stopped(|node| async move {
+            membership::on_change(&node.raft, || node.transport.address_book.record_membership_change()).await;
+        });
         self.spawn_until_stopped(|node| async move { node.membership_changer.run().await });
         self.spawn_until_stopped(|node| async move { node.monitor_quorum_loss().await });
         self.spawn(Self::stop_on_raft_exit);

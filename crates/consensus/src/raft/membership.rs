@@ -12,6 +12,18 @@ pub(crate) fn latest(raft: &Raft) -> Arc<StoredMembership> {
     Arc::clone(&raft.server_metrics().borrow_watched().membership_config)
 }
 
+/// Calls `report` after each change of the membership, until Raft stops.
+pub(crate) async fn on_change(raft: &Raft, report: impl Fn()) {
+    let (mut metrics, mut known) = (raft.server_metrics(), latest(raft));
+    while metrics.changed().await.is_ok() {
+        let current = latest(raft);
+        if current.log_id() != known.log_id() {
+            known = current;
+            report();
+        }
+    }
+}
+
 /// Returns all voters and learners, including this node.
 pub(crate) fn members(raft: &Raft) -> Vec<(RaftId, Member)> {
     latest(raft).nodes().map(|(id, member)| (*id, member.clone())).collect()

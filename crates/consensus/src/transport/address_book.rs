@@ -37,7 +37,7 @@ pub(crate) struct AddressBook {
     /// Set only while this node belongs to no cluster.
     join_hint: Mutex<Option<String>>,
     search_requested: Notify,
-    /// Incremented whenever a peer changes its address or becomes reachable again.
+    /// Incremented whenever the membership changes, or a peer changes its address or becomes reachable again.
     address_changes: watch::Sender<u64>,
 }
 
@@ -101,7 +101,13 @@ impl AddressBook {
         addresses
     }
 
-    /// Returns a receiver that is notified when a peer changes its address or becomes reachable again.
+    /// Reports that the members, and so their addresses, may have changed.
+    pub(crate) fn record_membership_change(&self) {
+        self.address_changes.send_modify(|count| *count += 1);
+    }
+
+    /// Returns a receiver that is notified when the membership changes, or a peer changes its address or becomes
+    /// reachable again.
     pub(crate) fn address_changes(&self) -> watch::Receiver<u64> {
         self.address_changes.subscribe()
     }

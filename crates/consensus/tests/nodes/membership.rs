@@ -361,3 +361,21 @@ async fn lost_node_is_replaced_by_following_the_new_nodes_advice() {
     cluster.wait_until_ready(4).await;
     cluster.acquire(4, "after").await;
 }
+
+/// Clients wait on this notification to learn the addresses of new members.
+#[tokio::test]
+async fn every_member_reports_the_address_of_a_node_that_joins() {
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
+    cluster.acquire(1, "before").await;
+    cluster.wait_for_catch_up().await;
+    let changes = [1, 2, 3].map(|id| (id, cluster.nodes[&id].watch_addresses()));
+    cluster.allow_join = true;
+    cluster.add_node(4).await;
+    cluster.wait_until_ready(4).await;
+    for (id, mut changes) in changes {
+        let node = &cluster.nodes[&id];
+        let is_reported = async { while changes.changed().await.is_ok() && node.client_addresses().len() < 3 {} };
+        tokio::time::timeout(TIMEOUT, is_reported).await.expect("the new member is reported");
+        assert_eq!(node.client_addresses().len(), 3, "node {id}");
+    }
+}
