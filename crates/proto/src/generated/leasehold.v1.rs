@@ -77,7 +77,7 @@ pub mod acquire_response {
         #[prost(message, tag = "1")]
         Granted(super::Granted),
         #[prost(message, tag = "2")]
-        Held(super::Held),
+        Busy(super::Busy),
         #[prost(message, tag = "3")]
         WaitEnded(super::WaitEnded),
         #[prost(message, tag = "4")]
@@ -120,7 +120,7 @@ pub struct Granted {
     pub min_hold_ms: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
-pub struct Held {
+pub struct Busy {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
     #[prost(message, repeated, tag = "2")]
@@ -5643,7 +5643,7 @@ pub mod hold_refused {
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Reason {
         #[prost(message, tag = "1")]
-        Held(super::Held),
+        Busy(super::Busy),
         #[prost(message, tag = "2")]
         Deadlock(super::Deadlock),
     }
