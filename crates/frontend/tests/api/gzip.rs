@@ -66,6 +66,7 @@ async fn every_service_treats_a_compressed_request_like_a_plain_one() {
     let server = Server::start().await;
     for method in [
         "leasehold.v1.HoldService/Hold",
+        "leasehold.v1.MutexService/Lock",
         "leasehold.v1.ClusterService/Status",
         "leasehold.v1.AccessService/List",
         "dapr.proto.runtime.v1.Dapr/TryLockAlpha1",
