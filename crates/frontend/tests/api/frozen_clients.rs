@@ -33,7 +33,7 @@ async fn freezable_client(node: SocketAddr) -> (LockServiceClient<Channel>, watc
             }
         }
     });
-    (LockServiceClient::connect(address).await.unwrap(), switch)
+    (LockServiceClient::new(Channel::from_shared(address).unwrap().connect().await.unwrap()), switch)
 }
 
 #[tokio::test]

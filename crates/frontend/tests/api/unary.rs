@@ -40,9 +40,9 @@ async fn try_lock_on_held_lock_returns_holder() {
     let (grant, lease) = server.hold_lock("a").await;
     let response = server.lock_client().acquire(acquire_request("a", None)).await.unwrap().into_inner();
     let Some(AcquireResult::Busy(busy)) = response.result else { panic!("not busy: {response:?}") };
-    assert_eq!((held.name.as_str(), held.waiters), ("a", 0));
-    assert_eq!((held.holders[0].token, held.holders[0].owner.as_str()), (grant.token, "tester"));
-    assert_eq!(held.holders[0].lease, lease);
+    assert_eq!((busy.name.as_str(), busy.waiters), ("a", 0));
+    assert_eq!((busy.holders[0].token, busy.holders[0].owner.as_str()), (grant.token, "tester"));
+    assert_eq!(busy.holders[0].lease, lease);
 }
 
 #[tokio::test]
