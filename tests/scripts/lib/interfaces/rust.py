@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -113,6 +114,17 @@ def item_of(line: str) -> str:
     return line.split()[0].rstrip(":").removeprefix("leasehold_client::")
 
 
+def with_own_messages(checkout: Path, flags: dict[str, list[str]], directory: Path) -> dict[str, list[str]]:
+    """Returns the flags with which a client uses the messages of its own checkout, because one may have been renamed since."""
+    messages, extern = directory / "libleasehold_proto.rmeta", "--extern=leasehold_proto="
+    options = ["--crate-type=lib", "--crate-name=leasehold_proto", "--edition=2024", "--cap-lints=allow", f"--emit=metadata={messages}"]
+    run("rustc", *options, *flags["leasehold_proto"], checkout / CRATES["leasehold_proto"] / "src/lib.rs")
+    others = [flag for flag in flags["leasehold_client"] if not flag.startswith(extern)]
+    return {**flags, "leasehold_client": [*others, f"{extern}{messages}"]}
+
+
 def compare(released: Path) -> list[Change]:
     flags = dependency_flags()
-    return missing(listing(Crates(released, flags)), listing(Crates(ROOT, flags)), item_of)
+    with tempfile.TemporaryDirectory() as directory:
+        before = listing(Crates(released, with_own_messages(released, flags, Path(directory))))
+    return missing(before, listing(Crates(ROOT, flags)), item_of)
