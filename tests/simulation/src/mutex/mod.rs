@@ -5,6 +5,8 @@
 
 mod call;
 mod checker;
+#[cfg(test)]
+mod checker_tests;
 mod connection;
 mod history;
 mod logged_hold;

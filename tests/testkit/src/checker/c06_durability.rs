@@ -94,8 +94,10 @@ fn describe_violation(log: &LogFacts<'_>, record: &Record, completed_at: crate::
 
 #[cfg(test)]
 mod tests {
+    use leasehold_state_machine::{EndHold, FencingToken, Hold, Operation, Outcome, ReleaseOutcome};
+
     use super::super::fixture::{
-        Fixture, default_acquire as acquire_call, granted_outcome, queued_outcome, session_id,
+        Fixture, acquire_op, default_acquire as acquire_call, granted_outcome, queued_outcome, request_id, session_id,
     };
     use super::C6;
     use crate::history::{Call, Response};
@@ -168,6 +170,22 @@ mod tests {
             .finish_node_log(1);
         let fixture = log.with_grant("a", 1, 5, 12).with_renewal("a", 1, 24, 26).with_renewal("a", 1, 300, 310);
         fixture.assert_violated(C6, &["C6", "Renewed", "0.310000 s"]);
+    }
+
+    #[test]
+    fn renewal_and_release_of_a_hold_must_be_in_the_log() {
+        let Operation::Acquire(acquire) = acquire_op("a", 1, 1, None) else { unreachable!() };
+        let renewal = Operation::Hold(Hold { acquire, token: Some(FencingToken(1)) });
+        let history = |released| {
+            let outcome = Outcome::Released(vec![ReleaseOutcome { released, reason: None, still_held: false }]);
+            let end = Operation::EndHold(EndHold { request: request_id(1), exit_status: 0 });
+            let log = Fixture::default().log_bootstrap().log_entry(25, renewal.clone(), granted_outcome("a", 1));
+            let fixture = log.log_entry(30, end, outcome).finish_node_log(1).with_grant("a", 1, 5, 12);
+            fixture.with_renewal("a", 1, 24, 26).with_release("a", 1, 29, 31)
+        };
+        history(true).assert_holds(C6);
+        history(false).assert_violated(C6, &["C6", "Released(true)"]);
+        history(true).with_renewal("a", 1, 27, 28).assert_violated(C6, &["C6", "Renewed"]);
     }
 
     #[test]
