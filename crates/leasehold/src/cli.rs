@@ -32,7 +32,7 @@ pub(crate) enum CliCommand {
     Dev(DevArgs),
     /// Run a node, standalone or as part of a cluster
     #[command(alias = "start")]
-    Serve(ServeArgs),
+    Serve(Box<ServeArgs>),
     /// Start a local cluster and show that a lock survives a leader failure
     Demo(demo::DemoArgs),
     /// Test your program: run copies of it, and inject faults while they hold locks

@@ -59,7 +59,7 @@ fn removed_restore_settings_only_cause_a_warning_and_a_wait() {
     for variable in variables.map(|name| format!("LEASEHOLD_{name}")) {
         let parsed = parse_with_env("serve --data-dir /data", &[(&variable, "1")]).unwrap();
         let crate::cli::CliCommand::Serve(args) = parsed.subcommand else { panic!("serve") };
-        let settings = Settings::load(args).unwrap();
+        let settings = Settings::load(*args).unwrap();
         assert!(!settings.node.bootstrap, "{variable}");
         assert!(settings.warnings.iter().any(|warning| warning.contains(": ignored.")), "{variable}");
     }

@@ -127,7 +127,7 @@ fn run(subcommand: CliCommand) -> ExitCode {
 
 async fn run_async(subcommand: CliCommand) -> ExitCode {
     exit::report_result(match subcommand {
-        CliCommand::Serve(args) => Box::pin(serve::run(args)).await,
+        CliCommand::Serve(args) => Box::pin(serve::run(*args)).await,
         CliCommand::Chaos(args) => leasehold_chaos::run(args, load_chaos_config).await,
         CliCommand::Dev(args) => {
             output_queue::start_for_stdout();
