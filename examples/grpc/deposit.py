@@ -25,5 +25,12 @@ while True:
                 db.execute("UPDATE account SET balance = ?", [balance + 10])
                 db.execute("INSERT INTO deposits VALUES (10)")
             print(f"balance {balance} -> {balance + 10}")
-    except (grpc.RpcError, sqlite3.IntegrityError) as error:
+    except sqlite3.IntegrityError as error:
         print(error)
+    except grpc.RpcError as error:
+        if isinstance(error.__context__, SystemExit):  # Unlock failed during the exit
+            sys.exit(0)
+        if error.code().name in ("INVALID_ARGUMENT", "UNAUTHENTICATED", "PERMISSION_DENIED", "UNIMPLEMENTED"):
+            raise
+        print(error)
+        time.sleep(0.1)
