@@ -18,7 +18,9 @@ impl Node {
             biased;
             outcome = Box::pin(instance.bootstrap.init(restore.as_ref())) => outcome,
             () = tokio::time::sleep_until(deadline) => unavailable("timed out waiting for the cluster to form"),
-            () = instance.stop.cancelled() => unavailable("this node is stopping"),
+            // Not `stop`: a node that has forwarded a restore replaces its instance to join the new cluster, and may do
+            // so before the response arrives. The caller's retry would then report that nothing was changed.
+            () = instance.shutdown.cancelled() => unavailable("this node is stopping"),
         }
     }
 
