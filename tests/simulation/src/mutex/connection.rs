@@ -49,6 +49,7 @@ impl Connector {
     }
 }
 
+#[expect(clippy::large_enum_variant, reason = "each of the few workers has one connection per node")]
 pub(super) enum Connection {
     Grpc(MutexServiceClient<AuthChannel>),
     /// A connection, and the number of its node.
