@@ -39,7 +39,7 @@ use control::Report;
 use job::RunningJob;
 pub use launch::{LaunchArgs, run as launch};
 pub use margins::SignalMargins;
-use release::{keep_renewing, release_locks};
+use release::Takeover;
 use stop::{Event, StopMachine};
 use witness::Witness;
 
@@ -177,7 +177,8 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     // Tracked separately from `getppid`: a dying parent closes its pipes first, and under load `getppid` can still
     // return its pid after all descendants have been killed.
     let mut is_control_pipe_closed = false;
-    let mut renewing = pin!(keep_renewing(&connection));
+    let takeover = Takeover::new(&connection);
+    let mut renewing = pin!(takeover.keep_renewing());
     let mut received = None;
     while let Some(mut events) = job.observe() {
         // Read every pending instruction, or a reaper that was starved of CPU would act on an outdated deadline.
@@ -203,7 +204,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
         }
     }
     if is_control_pipe_closed || received == Some(None) || getppid() != parent {
-        release_locks(&connection).await;
+        takeover.release_locks().await;
     }
     Ok(Exit::Ok)
 }
