@@ -24,10 +24,10 @@ impl Node {
         }
     }
 
-    /// Returns whether this node is empty, has found no cluster, and will not form one by itself.
+    /// Returns what to run if this node is empty, has found no cluster, and will not form one by itself.
     #[must_use]
-    pub fn is_awaiting_init(&self) -> bool {
-        self.instance().awaiting_init_reason().is_some()
+    pub fn awaiting_init_reason(&self) -> Option<String> {
+        self.instance().awaiting_init_reason()
     }
 }
 

@@ -35,7 +35,7 @@ async fn nodes_wait_for_init_again_after_all_are_emptied() {
     for id in 1..=3 {
         cluster.wait_until_ready(id).await;
         assert_eq!(cluster.init(id, None).await, Ok(InitOutcome { is_changed: false, ..formed }));
-        assert!(!cluster.nodes[&id].is_awaiting_init());
+        assert!(cluster.nodes[&id].awaiting_init_reason().is_none());
     }
     cluster.wait_for_catch_up().await;
     assert!(is_held_with_token(&cluster.nodes[&2], "a", token));
@@ -46,7 +46,7 @@ async fn nodes_wait_for_init_again_after_all_are_emptied() {
     for (id, node) in &cluster.nodes {
         cluster.wait_for_unready_reason(*id, INIT_ADVICE).await;
         cluster.wait_for_problem(*id, INIT_ADVICE).await;
-        assert!(node.is_awaiting_init() && node.state().cluster().is_none());
+        assert!(node.awaiting_init_reason().is_some() && node.state().cluster().is_none());
     }
 }
 
@@ -58,7 +58,7 @@ async fn init_needs_every_peer_and_is_not_remembered() {
     assert!(matches!(&error, InitError::Unavailable(why) if why.contains("unreachable: node 3")), "{error:?}");
     cluster.restart(3).await;
     tokio::time::sleep(MANY_ROUNDS).await;
-    assert!(cluster.nodes.values().all(|node| node.is_awaiting_init()));
+    assert!(cluster.nodes.values().all(|node| node.awaiting_init_reason().is_some()));
     assert!(cluster.init(2, None).await.unwrap().is_changed);
 }
 

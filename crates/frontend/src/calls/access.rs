@@ -26,7 +26,7 @@ impl CallHandler {
         self.check_secret(&client)?;
         let size = validate::page_size(message.page_size)?;
         let after = pages::decode_token(&message.page_token)?;
-        self.read_barrier(time).await?;
+        self.access_barrier(time).await?;
         let state = self.node.state();
         let mut entries: Vec<&AccessEntry> = state.access_entries().collect();
         entries.retain(|entry| after.as_ref().is_none_or(|after| entry.name > *after));
@@ -53,7 +53,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<v1::GetAccessVersionResponse> {
         self.check_secret(&client)?;
-        self.read_barrier(time).await?;
+        self.access_barrier(time).await?;
         Ok(v1::GetAccessVersionResponse { version: self.node.state().access_version() })
     }
 
@@ -85,10 +85,21 @@ impl CallHandler {
         audit.finish(changed.await, |()| "done")?;
         let Some(name) = name else { return Ok(v1::ChangeAccessResponse::default()) };
         // The change is committed, so the call must not fail. If the barrier fails, the response may lack the entry.
-        let _best_effort = self.read_barrier(time).await;
+        let _best_effort = self.access_barrier(time).await;
         let state = self.node.state();
         let entry = state.access_entries().find(|entry| entry.name == name);
         Ok(v1::ChangeAccessResponse { entry: entry.map(|entry| convert::access_entry(entry, state.now())) })
+    }
+
+    /// A read barrier that also passes during the grace period. Only the holders of locks are unknown then, and it is
+    /// the time to replace the tokens that a restore has dropped or revived.
+    pub(super) async fn access_barrier(&self, time: CallTiming) -> CallResult<()> {
+        if self.node.state().grace_period_left_ms().is_some() {
+            self.node.read_barrier(time.deadline()).await?;
+        } else {
+            self.read_barrier(time).await?;
+        }
+        Ok(())
     }
 
     /// Submits a change with the version that its client read (M135).
@@ -104,7 +115,7 @@ impl CallHandler {
     ) -> CallResult<Outcome> {
         loop {
             // A node that has yet to apply a raised level would otherwise drop the client's version.
-            self.read_barrier(time).await?;
+            self.access_barrier(time).await?;
             let operation = {
                 let (state, change) = (self.node.state(), change.clone());
                 if state.level() < LEVEL_ACCESS_VERSIONS {
@@ -126,7 +137,7 @@ impl CallHandler {
     /// Distinguishes a change that conflicts with the existing principals from one that is invalid in itself.
     async fn classify_rejection(&self, rejection: Rejection, change: &ChangeAccess, time: CallTiming) -> CallError {
         let Rejection::Invalid { field, problem } = rejection else { return rejection.into() };
-        let _best_effort = self.read_barrier(time).await;
+        let _best_effort = self.access_barrier(time).await;
         let exists = principal_name_of(change)
             .is_some_and(|name| self.node.state().access_entries().any(|entry| entry.name == name));
         match (field.as_str(), change) {
@@ -144,7 +155,7 @@ impl CallHandler {
     /// to the log without a token.
     async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> CallResult<()> {
         let ChangeAccess::RequireToken { enabled: true } = change else { return Ok(()) };
-        self.read_barrier(time).await?;
+        self.access_barrier(time).await?;
         let level = self.node.state().level();
         if level < LEVEL_ACCESS {
             return Err(SubmitError::LevelTooLow { needed: LEVEL_ACCESS, level }.into());

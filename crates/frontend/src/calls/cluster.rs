@@ -117,6 +117,9 @@ impl CallHandler {
     /// Returns a backup of the cluster. It includes all principals, so it requires the `admin` role in all namespaces.
     pub(crate) async fn backup(&self, time: CallTiming, client: ClientContext) -> CallResult<v1::BackupResponse> {
         self.authorize(&client, Role::Admin, ALL_NAMESPACES, time).await?;
+        if let Some(reason) = self.node.awaiting_init_reason() {
+            return Err(CallError::NotReady { reason });
+        }
         let backup = self.node.backup(time.deadline()).await?.ok_or(Rejection::NotBootstrapped)?;
         client.check_role(&self.node.state(), Role::Admin, ALL_NAMESPACES)?;
         self.check_may_administer(&client, ALL_NAMESPACES)?;

@@ -19,7 +19,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<v1::ListPasswordlessResponse> {
         self.check_secret(&client)?;
-        self.read_barrier(time).await?;
+        self.access_barrier(time).await?;
         if self.node.state().is_token_required() {
             return Ok(v1::ListPasswordlessResponse::default());
         }

@@ -29,7 +29,7 @@ pub(crate) async fn render(node: &Node, ready: bool, names: &NameFilter<'_>) -> 
         .count();
     output.gauge("leasehold_redis_closed_namespaces", help, closed);
     let help = "1 while this node is empty, has found no cluster, and waits for `cluster init`";
-    output.gauge("leasehold_awaiting_init", help, u8::from(node.is_awaiting_init()));
+    output.gauge("leasehold_awaiting_init", help, u8::from(node.awaiting_init_reason().is_some()));
     let help = "Always 1 once the cluster has formed, labeled with its id and whether a restore formed it";
     let labels = node.state().cluster().map(|id| format!("cluster_id=\"{id}\",restored=\"{}\"", id.is_restored()));
     output.labeled("leasehold_cluster_info", "gauge", help, labels.map(|labels| (labels, 1)));
