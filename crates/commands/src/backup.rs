@@ -1,11 +1,12 @@
 //! `leasehold cluster backup`: backs up a running cluster or the data directory of a stopped node.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use leasehold_cli_support::args::ConnectionArgs;
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::user_file::{self, Access};
 use leasehold_cli_support::{output, private_file};
+use leasehold_platform::settings::display_path;
 
 use super::{BackupReader, diagnose};
 
@@ -14,7 +15,8 @@ pub struct BackupArgs {
     /// Create the backup from a stopped node's data directory, for example after a loss of quorum
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Create or replace this file instead of printing the backup. A failed backup leaves the previous file intact
+    /// Create or replace this file instead of printing the backup. A failed backup leaves the previous file intact,
+    /// and a backup of another cluster is never replaced
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
     #[command(flatten)]
@@ -37,6 +39,7 @@ pub(super) async fn run(args: BackupArgs, backups: BackupReader) -> Result<Exit,
     };
     if let Some(path) = &args.file {
         user_file::check_not_input("--file", path, args.connection.credential_files())?;
+        check_replaceable(path, &text, &backups)?;
         private_file::restrict_destination(path)?;
         user_file::write("--file", path, text.as_bytes(), Access::Private)?;
     } else {
@@ -44,4 +47,17 @@ pub(super) async fn run(args: BackupArgs, backups: BackupReader) -> Result<Exit,
         output::print_bytes(text.as_bytes());
     }
     Ok(Exit::Ok)
+}
+
+/// After all nodes have lost their data and were initialized by mistake, the next scheduled backup would otherwise
+/// overwrite the only copy of the principals and limits.
+fn check_replaceable(path: &Path, text: &str, backups: &BackupReader) -> Result<(), Failure> {
+    // Reading a pipe or a terminal would block.
+    let old = path.is_file().then(|| std::fs::read_to_string(path).ok()).flatten();
+    let Some(cluster) = old.and_then(|old| (backups.find_lost_cluster)(&old, text)) else { return Ok(()) };
+    let message = format!(
+        "--file: {} is the backup of another cluster, {cluster}, and was not replaced: move it away, or use another file",
+        display_path(path)
+    );
+    Err(Failure::new(Exit::Rejected, message))
 }

@@ -72,6 +72,8 @@ pub struct BackupReader {
     pub from_data_dir: fn(&Path) -> Result<String, Failure>,
     /// Validates a backup and the admins to keep, and returns lines that describe the restore.
     pub describe_restore: fn(&str, &[String]) -> Result<Vec<String>, Failure>,
+    /// Returns the cluster whose backup would be lost if the second text replaced the first.
+    pub find_lost_cluster: fn(&str, &str) -> Option<String>,
 }
 
 /// A running subcommand. It is boxed, because an `async fn` would be compiled in the crate that awaits it.

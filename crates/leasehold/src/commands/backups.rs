@@ -1,4 +1,4 @@
-//! What `cluster init --from` prints about its backup, before it contacts a node.
+//! What `cluster backup` and `cluster init --from` need to know about the contents of a backup.
 
 use std::time::Duration;
 
@@ -23,8 +23,15 @@ pub(super) fn describe_restore(text: &str, keep_admins: &[String]) -> Result<Vec
         format!("principals that return: {}", sanitize(&principals)),
     ];
     if !removed.is_empty() {
-        let names = removed.join(", ");
-        lines.push(format!("admins that do not return: {}. To keep one, pass --keep-admin NAME", sanitize(&names)));
+        let names = sanitize(&removed.join(", "));
+        lines.push(format!("admins that do not return: {names}. Issue new tokens with `leasehold access grant`"));
     }
     Ok(lines)
+}
+
+/// Returns the cluster of the backup `old`, unless `new` is of that cluster or of one that was restored from it.
+pub(super) fn find_lost_cluster(old: &str, new: &str) -> Option<String> {
+    let old = Backup::parse(old).ok()?.cluster;
+    let is_continued = |new: Backup| new.clusters_to_replace().iter().any(|replaced| replaced.cluster == old);
+    (!Backup::parse(new).is_ok_and(is_continued)).then(|| old.to_string())
 }

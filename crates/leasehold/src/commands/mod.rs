@@ -6,9 +6,9 @@ use leasehold_commands::{BackupReader, bundle, demo};
 
 use crate::cli::{CliCommand, DebugCommand};
 
+mod backups;
 pub(crate) mod data_dir;
 pub(crate) mod manual;
-mod restore_summary;
 
 pub(crate) async fn run(subcommand: CliCommand) -> Result<Exit, Failure> {
     let result = tokio::select! {
@@ -28,7 +28,8 @@ async fn run_with_signal_handling(subcommand: CliCommand) -> Result<Exit, Failur
         CliCommand::Client(subcommand) => {
             let backups = BackupReader {
                 from_data_dir: data_dir::backup_text_from_data_dir,
-                describe_restore: restore_summary::describe_restore,
+                describe_restore: backups::describe_restore,
+                find_lost_cluster: backups::find_lost_cluster,
             };
             leasehold_commands::run(subcommand, backups).await
         }

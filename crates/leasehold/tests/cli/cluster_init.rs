@@ -33,6 +33,7 @@ fn empty_nodes_report_what_to_run_until_init_forms_the_cluster() {
     eventually("the status has the advice", || cluster.run(["cluster", "status"]).stderr.contains(ADVICE));
     let health = cluster.run(["cluster", "health"]);
     assert!(health.code == 69 && health.stdout.contains(ADVICE), "{health:?}");
+    assert_fails(cluster.run(["cluster", "backup"]), 69, ADVICE);
     let third = cluster.listen_addresses()[6];
     cluster.run(["cluster", "can-stop", "--wait", "1m", "--endpoints", third]).expect_success();
 
@@ -83,11 +84,34 @@ fn restore_needs_the_secret_and_revives_only_the_named_admins() {
     assert_prints(restored, "restored the cluster");
     assert_prints(cluster.run(["cluster", "init", "--from", &backup, "--keep-admin", "bob"]), "nothing was changed");
     assert!(cluster.run(["cluster", "status"]).stderr.contains("starts granting locks in 25 h"));
+    // Tokens can be replaced before the first lock is granted.
+    let new_token = cluster.run(["access", "grant", "alice", "--role", "admin", "--namespace", "default"]);
+    let [old_alice, bob, shop] = tokens;
+    let tokens = [old_alice, save(&lost, "new-alice", &new_token.expect_success().stdout), bob, shop];
+    cluster.run(["access", "revoke", "shop"]).expect_success();
     cluster.run(["cluster", "shorten-grace-period", "0s"]).expect_success();
     cluster.run(["cluster", "health", "--wait", "30s"]).expect_success();
     cluster.secret_file = None;
     let codes = tokens.map(|token| cluster.run(["get", "a", "--tls-ca", &ca, "--token-file", &token]).code);
-    assert_eq!(codes, [65, 0, 0]);
+    assert_eq!(codes, [65, 0, 0, 65]);
+}
+
+#[test]
+fn backup_replaces_only_that_of_the_same_or_a_restored_cluster() {
+    let mut lost = Cluster::start();
+    let file = save_backup(&lost);
+    let back_up = |cluster: &Cluster| cluster.run(["cluster", "backup", "--file", &file]);
+    back_up(&lost).expect_success();
+    let good = std::fs::read_to_string(&file).unwrap();
+    assert_eq!(lost.stop_first_node(), 0);
+
+    assert_fails(back_up(&Cluster::start()), 65, "is the backup of another cluster");
+    assert_eq!(std::fs::read_to_string(&file).unwrap(), good);
+
+    let restored = Cluster::start_empty(1, &[]);
+    restored.run(["cluster", "init", "--from", &file]).expect_success();
+    eventually("a backup of the restored cluster", || back_up(&restored).code == 0);
+    assert_ne!(std::fs::read_to_string(&file).unwrap(), good);
 }
 
 #[test]
