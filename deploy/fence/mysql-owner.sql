@@ -26,6 +26,15 @@ CREATE TABLE IF NOT EXISTS leasehold_fence_buckets (
 -- The same for all names, in at most one row. Only the trigger of Leasehold 0.4.0 writes it.
 CREATE TABLE IF NOT EXISTS leasehold_fence_floor (id INT PRIMARY KEY, token BIGINT NOT NULL) ENGINE = InnoDB;
 
+-- This table stays empty. TRUNCATE runs no trigger, but fails on a table that a foreign key refers to (error 1701).
+CREATE TABLE IF NOT EXISTS leasehold_fence_truncate_guard (
+  name VARBINARY(2048) PRIMARY KEY,
+  id INT,
+  CONSTRAINT use_leasehold_fence_cleanup_instead FOREIGN KEY (name) REFERENCES leasehold_fences (name),
+  CONSTRAINT leasehold_fence_needs_its_buckets FOREIGN KEY (id) REFERENCES leasehold_fence_buckets (id),
+  CONSTRAINT leasehold_fence_needs_its_floor FOREIGN KEY (id) REFERENCES leasehold_fence_floor (id)
+) ENGINE = InnoDB;
+
 DROP PROCEDURE IF EXISTS leasehold_fence_upgrade;
 
 -- MySQL can only add a missing column by ignoring the error for an existing one. Each call stores a new call_id. The

@@ -7,6 +7,8 @@
 DO $install$
 DECLARE
   own_search_path text := ' SET search_path = ' || quote_ident(current_schema()) || ', pg_temp';
+  keep_tokens text := ' EXECUTE FUNCTION leasehold_keep_truncated_tokens()';
+  fence_table text;
 BEGIN
   -- The highest token that each lock has had.
   CREATE TABLE IF NOT EXISTS leasehold_fences (
@@ -19,14 +21,41 @@ BEGIN
   CREATE OR REPLACE FUNCTION leasehold_fence(lock_name text, lock_token bigint) RETURNS bigint LANGUAGE plpgsql AS $$
   DECLARE
     idle_limit interval := current_setting('idle_in_transaction_session_timeout');
+    is_postgres_js boolean := current_setting('application_name') = 'postgres.js';
     highest bigint;
+    -- A statement that does nothing but call the fence, once its strings and comments are blanked out.
+    strings_and_comments CONSTANT text := $re$'[^']*'|[-][-][^\n]*|/[*]([^*]|[*]+[^*/])*[*]+/$re$;
+    only_calls CONSTANT text := $re$^\s*select(\s*[*]\s*from)?(\s*((\w+|"[^"]+")[.])?"?leasehold_fence"?$re$
+      || $re$\s*[(]([^();]|[(][^();]*[)])*[)](::\w+)?\s*(as\s+)?(\w+|"[^"]+")?\s*,?)+[\s;]*\Z$re$;
   BEGIN
+    -- With autocommit, the row would be unlocked before the caller reads or writes anything. A function cannot see
+    -- whether BEGIN was sent, so it records this statement's time, and leasehold_fence_committed rejects a commit that
+    -- no other statement precedes. A transaction that has already written, or a statement that does more, such as an
+    -- UPDATE or a whole transaction in one string, has work that the call protects.
+    IF txid_current_if_assigned() IS NULL THEN
+      IF regexp_replace(current_query(), strings_and_comments, ' ', 'g') ~* only_calls THEN
+        PERFORM set_config('leasehold.lone_call_at', extract(epoch FROM statement_timestamp())::text, true);
+        -- After SET CONSTRAINTS ALL IMMEDIATE, the trigger would run in this statement, and mistake that for the commit.
+        SET CONSTRAINTS leasehold_fence_committed DEFERRED;
+        -- postgres.js 3.4.7 drops an error that follows a statement's result, so the trigger must run now. It ends
+        -- an implicit transaction after each statement: one that began with this Parse or Bind contains nothing else.
+        IF is_postgres_js THEN
+          IF (current_query(), now()) IN (
+            SELECT statement, prepare_time FROM pg_prepared_statements UNION ALL SELECT statement, creation_time FROM pg_cursors
+          ) THEN
+            SET CONSTRAINTS leasehold_fence_committed IMMEDIATE;
+          END IF;
+        END IF;
+      END IF;
+    END IF;
     -- A frozen holder would otherwise keep the row locked. A limit that is not the whole server's stays as it is.
     IF idle_limit > '30s' THEN
       SELECT '0' INTO idle_limit FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'
         AND source NOT IN ('session', 'client', 'user', 'database', 'database user');
     END IF;
-    IF idle_limit = '0' THEN
+    -- After a disconnect, postgres.js 3 sends the rest of the transaction over a new connection, without the fence.
+    -- Version 4 has the same name. With both, a frozen holder blocks its successor instead, which is safe.
+    IF idle_limit = '0' AND NOT is_postgres_js THEN
       PERFORM set_config('idle_in_transaction_session_timeout', '30s', true);
     END IF;
     -- Every call writes the row, so that a transaction whose snapshot lacks this call fails instead of reading old data.
@@ -73,12 +102,51 @@ BEGIN
       ON CONFLICT (id) DO UPDATE SET token = greatest(previous.token, excluded.token);
     RETURN NULL;
   END $$;
+  CREATE OR REPLACE FUNCTION leasehold_require_transaction() RETURNS trigger LANGUAGE plpgsql AS $$
+  BEGIN
+    -- Every later statement, including COMMIT, has a later time. The Sync that ends an implicit transaction has none.
+    IF current_setting('leasehold.lone_call_at', true) = extract(epoch FROM statement_timestamp())::text THEN
+      RAISE invalid_transaction_state USING MESSAGE = 'leasehold_fence needs a transaction: begin one first',
+        HINT = 'With autocommit, the call protects nothing. Send BEGIN, the call, your statements and COMMIT over one connection.';
+    END IF;
+    RETURN NULL;
+  END $$;
+  -- One TRUNCATE can empty both tables, so the highest token of each is set aside before it, and stored after it.
+  CREATE OR REPLACE FUNCTION leasehold_keep_truncated_tokens() RETURNS trigger LANGUAGE plpgsql AS $$
+  DECLARE
+    setting CONSTANT text := 'leasehold.highest_of_' || TG_RELID;
+    highest bigint;
+  BEGIN
+    IF current_setting('transaction_isolation') NOT IN ('read committed', 'read uncommitted') THEN
+      RAISE feature_not_supported USING HINT = 'Use READ COMMITTED, or DELETE FROM leasehold_fences.',
+        MESSAGE = concat('cannot truncate ', TG_TABLE_NAME, ': the fence would forget tokens that are newer than the snapshot');
+    ELSIF TG_WHEN = 'BEFORE' THEN
+      EXECUTE 'SELECT coalesce(max(token), 0) FROM ' || TG_RELID::regclass INTO highest;
+      PERFORM set_config(setting, highest::text, true);
+    ELSIF current_setting(setting) <> '0' THEN
+      INSERT INTO leasehold_fence_floor AS previous VALUES (1, current_setting(setting)::bigint)
+        ON CONFLICT (id) DO UPDATE SET token = greatest(previous.token, excluded.token);
+    END IF;
+    RETURN NULL;
+  END $$;
   -- The functions use the tables of their own schema, whatever the caller's search path is.
   EXECUTE 'ALTER FUNCTION leasehold_fence(text, bigint)' || own_search_path;
   EXECUTE 'ALTER FUNCTION leasehold_raise_fence_floor()' || own_search_path;
-  -- Replacing the trigger would block all callers behind the longest open transaction.
+  EXECUTE 'ALTER FUNCTION leasehold_keep_truncated_tokens()' || own_search_path;
+  -- Replacing a trigger would block all callers behind the longest open transaction.
   IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'leasehold_fences'::regclass AND tgname = 'leasehold_fence_deleted') THEN
     CREATE TRIGGER leasehold_fence_deleted AFTER DELETE ON leasehold_fences REFERENCING OLD TABLE AS deleted
       FOR EACH STATEMENT EXECUTE FUNCTION leasehold_raise_fence_floor();
   END IF;
+  IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'leasehold_fences'::regclass AND tgname = 'leasehold_fence_committed') THEN
+    CREATE CONSTRAINT TRIGGER leasehold_fence_committed AFTER INSERT OR UPDATE OF used_at ON leasehold_fences
+      DEFERRABLE INITIALLY DEFERRED FOR EACH ROW WHEN (current_setting('leasehold.lone_call_at', true) <> '')
+      EXECUTE FUNCTION leasehold_require_transaction();
+  END IF;
+  FOREACH fence_table IN ARRAY ARRAY['leasehold_fences', 'leasehold_fence_floor'] LOOP
+    IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = fence_table::regclass AND tgname = 'leasehold_fence_truncated') THEN
+      EXECUTE 'CREATE TRIGGER leasehold_fence_truncating BEFORE TRUNCATE ON ' || fence_table || keep_tokens;
+      EXECUTE 'CREATE TRIGGER leasehold_fence_truncated AFTER TRUNCATE ON ' || fence_table || keep_tokens;
+    END IF;
+  END LOOP;
 END $install$;

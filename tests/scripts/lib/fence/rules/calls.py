@@ -132,18 +132,6 @@ def second_lock_rejects_a_commit_since_the_first_call(server: Server, name: str)
         assert not admits(first, "a", token) and not admits(first, "b", token + 1)
 
 
-def call_without_a_transaction_fails(server: Server, name: str) -> None:
-    if server.dialect != "mysql":
-        return
-    db, _ = install(server, name)
-    try:
-        db.fence("alone", 400)
-    except db.error as error:
-        assert "needs a transaction" in str(error), error
-    else:
-        raise AssertionError("the call succeeded")
-
-
 RULES = [
     only_the_highest_token_of_each_lock_is_admitted,
     successor_reads_what_its_predecessor_commits_late,
@@ -151,5 +139,4 @@ RULES = [
     snapshot_does_not_hide_a_deleted_token,
     commits_under_other_locks_do_not_outdate_a_snapshot,
     second_lock_rejects_a_commit_since_the_first_call,
-    call_without_a_transaction_fails,
 ]

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import random
 from concurrent.futures import ThreadPoolExecutor
-from itertools import count
+from itertools import count, permutations, product
 
 from ..databases import Database, Server
 from .steps import ADMITTED, FUTURE, LEVELS, OLD_SNAPSHOT, STALE, TIMEOUT, admits, assert_fences, begin, call
-from .steps import install, install_trigger, start_blocked
+from .steps import assert_fails, assert_truncate_forgets_nothing, install, install_trigger, start_blocked, tables
 
 WORKERS = 3
 TRANSACTIONS = 200
@@ -31,12 +31,56 @@ def plain_delete_readmits_no_stale_token(server: Server, name: str) -> None:
         assert [admits(second, "old", other) for other in [token - 1, token]] == [False, True]
 
 
-def fence_works_after_its_tables_were_emptied(server: Server, name: str) -> None:
-    """Test frameworks do that between tests."""
+def truncate_forgets_no_token(server: Server, name: str) -> None:
+    db, _ = install(server, name)
+    assert_truncate_forgets_nothing(db, 200)
+    if server.dialect != "postgresql":
+        return
+    for token, order in enumerate(permutations(tables(server)), 300):
+        assert admits(db, "account", token)
+        db.sql(f"TRUNCATE {', '.join(order)} RESTART IDENTITY CASCADE")
+        assert not admits(db, "account", token - 1) and admits(db, "account", token)
+
+
+def truncate_beside_other_transactions_forgets_no_token(server: Server, name: str) -> None:
+    if server.dialect != "postgresql":
+        return
+    first, second = install(server, name)
+    truncations = ["TRUNCATE leasehold_fences", "TRUNCATE leasehold_fences, leasehold_fence_floor"]
+    for token, (level, truncate) in zip(count(100, 10), product(LEVELS, truncations)):
+        # The TRUNCATE waits for a call, so a snapshot lacks that call's token.
+        def run_truncate(level: str = level, truncate: str = truncate) -> None:
+            begin(second, level)
+            if level == "READ COMMITTED":
+                second.sql(truncate)
+            else:
+                assert_fails(second, "cannot truncate", truncate)
+            second.sql("COMMIT")
+
+        with first.transaction():
+            first.fence("account", token)
+            result = start_blocked(server, run_truncate)
+        result.result(TIMEOUT)
+        assert not admits(first, "account", token - 1), level
+
+        # A call waits for the TRUNCATE, so a snapshot lacks the floor.
+        def try_stale_token(level: str = level, token: int = token) -> str:
+            begin(second, level)
+            return call(second, "account", token)
+
+        assert admits(first, "account", token + 1)
+        with first.transaction():
+            first.sql(truncate)
+            result = start_blocked(server, try_stale_token)
+        assert result.result(TIMEOUT) in (STALE, OLD_SNAPSHOT), level
+
+
+def documented_reset_admits_low_tokens(server: Server, name: str) -> None:
+    """Tests need that if their fake starts at the token 1 again."""
     db, _ = install(server, name)
     assert_fences(db, 200)
-    for table in ["leasehold_fences", "leasehold_fence_floor"] + ["leasehold_fence_buckets"] * (server.dialect == "mysql"):
-        db.sql(f"{'DELETE FROM' if server.kind == 'sqlite' else 'TRUNCATE'} {table}")
+    for table in tables(server):
+        db.sql(f"DELETE FROM {table}")
     assert_fences(db, 100)
 
 
@@ -106,7 +150,9 @@ def traffic_beside_a_cleanup_never_fails(server: Server, name: str) -> None:
 
 RULES = [
     plain_delete_readmits_no_stale_token,
-    fence_works_after_its_tables_were_emptied,
+    truncate_forgets_no_token,
+    truncate_beside_other_transactions_forgets_no_token,
+    documented_reset_admits_low_tokens,
     cleanup_deletes_exactly_the_old_rows,
     cleanup_waits_for_no_open_transaction,
     new_locks_do_not_wait_for_an_open_cleanup,

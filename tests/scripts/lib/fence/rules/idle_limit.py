@@ -38,6 +38,7 @@ def postgresql_limit_replaces_only_a_long_one_of_the_server(server: Server, name
     for preset, expected in [("20s", "20s"), ("1d", "30s"), ("0", "30s")]:
         preset_postgresql(server, preset)
         assert limit_after_call() == expected, preset
+        assert limit_after_call(options="-c application_name=postgres.js") == preset
         assert limit_after_call(f"SET {POSTGRESQL_LIMIT} = '1d'") == "1d"
         assert limit_after_call(options=f"-c {POSTGRESQL_LIMIT}=1d") == "1d"
         for scope in [f"ROLE {OWNER}", f"DATABASE {name}", f"ROLE {OWNER} IN DATABASE {name}"]:

@@ -7,7 +7,7 @@ import subprocess
 from zoo.chaos import ROOT
 
 from ..databases import FILES, OWNER, Database, Server
-from .steps import FUTURE, admits, assert_fences, install, install_trigger
+from .steps import FUTURE, admits, assert_fences, assert_needs_transaction, assert_truncate_forgets_nothing, install, install_trigger
 
 RELEASE_0_4_0 = "42da7c9d"
 DELETE_ALL = "DELETE FROM leasehold_fences"
@@ -49,6 +49,7 @@ def dumps_of_schema_and_data_restore_the_fence(server: Server, name: str) -> Non
     server.create_database(empty)
     server.run_checked(empty, dump(server, name, "schema"))
     assert_fences(Database(server, empty), 100)
+    assert_truncate_forgets_nothing(Database(server, empty), 101)
     server.create_database(migrated)
     copy, _ = install(server, migrated)
     db.sql(server.cleanup_sql(FUTURE))
@@ -110,22 +111,43 @@ def failed_installation_leaves_no_fence(server: Server, name: str) -> None:
     assert result.returncode and not is_callable(server, name)
 
 
-def upgrade_from_0_4_0_keeps_all_tokens(server: Server, name: str) -> None:
-    released = output_of("git", "show", f"{RELEASE_0_4_0}:deploy/fence/{server.dialect}.sql")
-    installer = server.admin if server.dialect == "mysql" else OWNER
-    server.run_checked(name, released, installer)
-    db = Database(server, name)
-    assert admits(db, "deleted", 100)
-    db.sql(DELETE_ALL)
-    assert admits(db, "account", 200)
-    server.install(name, installer)
-    assert not admits(db, "deleted", 99) and not admits(db, "account", 199)
-    assert_fences(db, 201)
-    # mysql-owner.sql leaves the old trigger, which keeps working until mysql.sql replaces it.
-    assert_fences(db, 202, DELETE_ALL)
-    install_trigger(server, name)
-    assert_fences(db, 203, DELETE_ALL)
-    assert not admits(db, "deleted", 99) and admits(db, "deleted", 204)
+def released_files(server: Server) -> dict[str, tuple[str, str]]:
+    """Maps the text of each file that was ever released for this database to a commit that has it, and its path."""
+    files = {}
+    for archive in sorted((ROOT / "tests/released").glob("*.tar.gz")):
+        commit = archive.name.removesuffix(".tar.gz")
+        for path in output_of("git", "ls-tree", "--name-only", commit, "deploy/fence/").split():
+            if path.startswith(f"deploy/fence/{server.dialect}"):
+                files[output_of("git", "show", f"{commit}:{path}")] = commit, path
+    assert len(files) >= 2, "the files of 0.4.0 and 0.5.0 differ"
+    return files
+
+
+def upgrade_from_each_release_keeps_all_tokens(server: Server, name: str) -> None:
+    for number, (text, (commit, path)) in enumerate(released_files(server).items()):
+        print(f"{server.kind}: upgrading {path} of {commit}", flush=True)
+        database = f"{name}_{number}"
+        server.create_database(database)
+        is_owners_file = path.endswith("mysql-owner.sql")
+        installer = server.admin if path.endswith("mysql.sql") else OWNER
+        server.run_checked(database, text, installer, *["--delimiter=//"] * is_owners_file)
+        db = Database(server, database)
+        deletion = server.cleanup_sql(FUTURE) if is_owners_file else DELETE_ALL
+        assert admits(db, "deleted", 100)
+        db.sql(deletion)
+        assert admits(db, "account", 200)
+        server.install(database, installer)
+        assert not admits(db, "deleted", 99) and not admits(db, "account", 199)
+        assert_fences(db, 201)
+        # mysql-owner.sql leaves an old trigger, which keeps working until mysql.sql replaces it.
+        assert_fences(db, 202, deletion)
+        assert_truncate_forgets_nothing(db, 203)
+        if server.kind != "sqlite":
+            assert_needs_transaction(db, db.fence_sql, "account", 203)
+        install_trigger(server, database)
+        assert_fences(db, 204, DELETE_ALL)
+        assert not admits(db, "deleted", 99) and admits(db, "deleted", 205)
+        db.connection.close()
 
 
 def owner_completes_a_failed_installation_of_0_4_0(server: Server, name: str) -> None:
@@ -156,6 +178,6 @@ RULES = [
     fence_outlives_the_account_that_installed_it,
     caller_needs_only_the_documented_rights,
     failed_installation_leaves_no_fence,
-    upgrade_from_0_4_0_keeps_all_tokens,
+    upgrade_from_each_release_keeps_all_tokens,
     owner_completes_a_failed_installation_of_0_4_0,
 ]

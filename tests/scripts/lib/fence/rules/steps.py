@@ -72,6 +72,38 @@ def assert_fences(db: Database, token: int, deletion: str = "") -> None:
     assert not admits(db, "account", token - 1) and admits(db, "account", token)
 
 
+def assert_fails(db: Database, message: str, statement: str, *parameters: object) -> Exception:
+    try:
+        db.sql(statement, *parameters)
+    except db.error as error:
+        assert message in str(error), error
+        return error
+    raise AssertionError(f"it succeeded: {statement}")
+
+
+def assert_needs_transaction(db: Database, statement: str, *parameters: object) -> None:
+    error = assert_fails(db, "needs a transaction", statement, *parameters)
+    assert getattr(error, "sqlstate", None) == "25000", error
+
+
+def assert_truncate_forgets_nothing(db: Database, token: int) -> None:
+    """SQLite has no TRUNCATE, and optimizes a DELETE without a condition instead."""
+    assert admits(db, "account", token)
+    for table in tables(db.server):
+        if db.server.dialect == "mysql":
+            assert_fails(db, "1701", f"TRUNCATE {table}")
+        else:
+            db.sql("DELETE FROM leasehold_fences" if db.server.kind == "sqlite" else f"TRUNCATE {table}")
+            assert db.sql("SELECT count(*) FROM leasehold_fences") == 0
+        assert not admits(db, "account", token - 1), table
+    assert admits(db, "account", token)
+
+
+def tables(server: Server) -> list[str]:
+    """The tables that store tokens."""
+    return ["leasehold_fences", "leasehold_fence_floor"] + ["leasehold_fence_buckets"] * (server.dialect == "mysql")
+
+
 def start_blocked(server: Server, work: Callable[[], object]) -> Future[object]:
     """Returns once the work waits for a row. SQLite cannot report that, but has only one writer at a time."""
     result = ThreadPoolExecutor(1).submit(work)
