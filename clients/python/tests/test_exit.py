@@ -10,7 +10,7 @@ import threading
 import unittest
 
 import dev_node
-from leasehold_client import AsyncLocks, LockLost, Locks
+from leasehold_client import AsyncLocks, LeaseholdError, LockLost, Locks
 from support import TIMEOUT_S, run_program, wait_until
 
 PRELUDE = """
@@ -186,11 +186,15 @@ class CaughtInterruptTest(unittest.TestCase):
         self.assertFalse(self.is_free())
         lock.release()
 
-    def test_lock_object_can_be_entered_again(self) -> None:
+    def test_lock_object_can_be_entered_again_after_its_release(self) -> None:
+        """Until then, the block's workers may still read its token."""
         lock = self.locks.lock(self.name, ttl=SHORT_TTL_S)
         with self.assertRaises(KeyboardInterrupt), lock:
             first_token = lock.token
             raise KeyboardInterrupt
+        self.assertRaisesRegex(LeaseholdError, "has not been released", lock.__enter__)
+        self.assertEqual(lock.token, first_token)
+        lock.release()
         with lock:
             self.assertGreater(lock.token, first_token)
 

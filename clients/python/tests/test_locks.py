@@ -31,6 +31,35 @@ class BlockingLockTest(unittest.TestCase):
             self.assertEqual(lock.left, 0)
             self.assertRaisesRegex(LockLost, "lost orders: already released", lock.check)
 
+    def test_lost_lock_object_is_reusable_only_after_its_release(self):
+        lock = self.locks.lock("orders")
+        lock.acquire()
+        self.locks.lose("orders")
+        for acquire in lock.acquire, lock.__enter__:
+            self.assertRaisesRegex(LeaseholdError, "has not been released; call lock.* for each use", acquire)
+        self.assertEqual(lock.token, 1)
+        self.assertRaises(LockLost, lock.release)
+        with lock:
+            self.assertEqual(lock.token, 2)
+
+    def test_block_keeps_its_token_after_another_thread_has_released_the_lock(self):
+        for is_reentrant in False, True:
+            lock = self.locks.lock("orders", reentrant=is_reentrant)
+            with ThreadPoolExecutor() as threads:
+                with lock:
+                    token = lock.token
+                    threads.submit(lock.release).result()
+                    self.assertRaisesRegex(LeaseholdError, "another thread or task", threads.submit(lock.acquire).result)
+                    self.assertEqual(lock.token, token)
+                self.assertTrue(threads.submit(lock.acquire).result())
+            lock.release()
+
+    def test_block_can_release_and_acquire_its_own_lock(self):
+        with self.locks.lock("orders") as lock:
+            lock.release()
+            self.assertTrue(lock.acquire())
+        self.assertTrue(self.locks.get("orders").is_free)
+
     def test_release_from_another_thread_cancels_a_wait(self):
         self.locks.make_busy("orders")
         lock = self.locks.lock("orders")

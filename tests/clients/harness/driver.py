@@ -196,6 +196,11 @@ class Handle:
     async def check(self, expected: str = "valid") -> None:
         await self.send("check").expect(expected)
 
+    async def require_own_token(self) -> None:
+        """The handle still reports the token of its grant."""
+        token = int((await self.send("token").expect("token"))[1])
+        require(token == self.token, f"{self.handle} was granted the token {self.token}, but now reports {token}")
+
     async def release(self, result: str = "") -> None:
         await self.send("release").expect("released", containing=result)
 

@@ -324,9 +324,33 @@ async def reentry_into_lost_lock(world: World) -> None:
     outer = await world.locks.acquire(world.lock, task="a")
     await world.force_release(outer)
     await outer.expect("lost")
-    await world.locks.start(world.lock, task="a").expect("lost")
+    # A caller that retries must not get a new grant either.
+    for wait in ("forever", "0", "60000", "forever"):
+        await world.locks.start(world.lock, wait=wait, task="a").expect("lost")
+    await world.require_holders()
+    await outer.require_own_token()
     await outer.release("lost")
     require((await world.locks.acquire(world.lock, task="a")).token > outer.token, "the new grant has no higher token")
+
+
+@contract()
+async def stalled_holder_keeps_its_token(world: World) -> None:
+    """Two jobs of one process share whatever the API lets them share. The first loses the lock, and resumes after the second has begun."""
+    for first, second in (({}, {}), ({"task": "a"}, {"task": "b"})):
+        shared: dict[str, Any] = {"object": world.trial.unique("object")} if world.language in differences.REUSABLE_LOCK_OBJECT else {}
+        stalled = await world.locks.acquire(world.lock, **{**shared, **first})
+        await world.force_release(stalled)
+        await stalled.expect("lost")
+        if world.language in differences.ONE_HOLDER_PER_OBJECT:
+            await world.locks.start(world.lock, **{**shared, **second}).expect("error", containing="for each use")
+            shared = {}
+        successor = await world.locks.acquire(world.lock, **{**shared, **second})
+        await stalled.require_own_token()
+        await stalled.check("invalid")
+        await stalled.release("lost")
+        await successor.require_own_token()
+        await world.require_holders(successor)
+        await successor.release("ok")
 
 
 @contract(without(differences.NO_REENTRANT_OPTIONS))

@@ -36,6 +36,10 @@ NO_AT_LEAST = ("java", "rust")
 REENTER_ONE_LOCK = ("rust",)
 # A reentrant lock has no options, such as a minimum hold.
 NO_REENTRANT_OPTIONS = ("rust",)
+# One object can be acquired repeatedly, and provides the token. In the other clients, each acquire returns a new handle.
+REUSABLE_LOCK_OBJECT = ("python", "asyncio", "java")
+# A lock object has one holder at a time, so a second thread or task gets an error until the first has released it.
+ONE_HOLDER_PER_OBJECT = ("python", "asyncio")
 
 
 def without(languages: tuple[str, ...]) -> list[str]:

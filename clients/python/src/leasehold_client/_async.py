@@ -144,6 +144,7 @@ class AsyncLock(BaseLock):
         error = await self._acquire(actor)
         if error:
             raise error
+        self._enter_block()
         return self
 
     async def __aexit__(
@@ -157,6 +158,8 @@ class AsyncLock(BaseLock):
         except LockLost:
             if error is None:
                 raise
+        finally:
+            self._leave_block()
 
     def __call__(self, function: Function) -> Function:
         """Decorates an `async def`, so that each call runs under the lock. It gets its token from `current_lock`."""

@@ -77,6 +77,8 @@ class BaseLock:
         self._min_hold, self._value, self._is_reentrant = min_hold, value, reentrant
         self._max_hold = max_hold if max_hold and max_hold <= TIMEOUT_S_MAX else math.inf
         self._holds: List[Hold] = []
+        self._blocks: List[int] = []
+        """The thread or task of each running `with` block of this object, as an `Actor.number`."""
         self._handle = object()
         """Identifies this object in a `Reentry`, where a reference to it would prevent `__del__`."""
 
@@ -167,8 +169,9 @@ class BaseLock:
         reentry = next((reentry for reentry in context_reentries.get() if reentry.covers(keys)), None)
         previous = self._reentry
         if previous and not previous.has_entered(self._handle):
-            with suppress(ValueError):  # Other objects may still use that hold, but this one is free again.
-                self._holds.remove(previous.hold)
+            if previous.is_active:
+                with suppress(ValueError):  # Other objects still use that hold, but this one is free again.
+                    self._holds.remove(previous.hold)
         elif previous and previous is reentry:
             return previous.enter(self._handle)
         elif previous and previous.is_active:
@@ -222,6 +225,12 @@ class BaseLock:
             raise hold.error()
         if not hold.is_removed and hold.was_granted:
             self._warn(hold, f"the release of {self} is not confirmed: the lock may stay held until its lease expires")
+
+    def _enter_block(self) -> None:
+        self._blocks.append(_caller())
+
+    def _leave_block(self) -> None:
+        del self._blocks[-1:]  # A forked child may have cleared the list.
 
     def _end_block(self, error: Optional[BaseException]) -> bool:
         """Sets the exit status of the release, if this is the outermost block. Returns whether the block must call `release`.
@@ -291,15 +300,25 @@ class BaseLock:
         return hold
 
     def _attach(self, hold: Hold, is_with_block: bool, reentry: Optional[Reentry] = None) -> None:
-        """Makes `hold` this object's current hold, or raises if another one is active. If calls race, the first to append wins."""
+        """Makes `hold` this object's current hold, or raises if the object is in use. If calls race, the first to append wins.
+
+        `token` and `check` read the current hold. A holder that has stalled and lost its lock would pass both with its successor's hold,
+        so the object stays in use until that holder has released it and left its block.
+        """
+        if self._hold and self._hold.is_inherited:
+            self._blocks.clear()
+        if self._blocks and set(self._blocks) - {_caller()}:
+            raise LeaseholdError(f"{self}: another thread or task is using this object; call lock(...) for each use")
         self._holds.append(hold)
         for other in tuple(self._holds):
             if other is hold:
                 break
-            if other.state() in (WAITING, HELD):
+            is_active = other.state() in (WAITING, HELD)
+            if is_active or (other.was_granted and other.is_in_use and not other.is_inherited):
                 with suppress(ValueError):
                     self._holds.remove(hold)
-                raise LeaseholdError(f"{self}: this object already holds or is waiting for the lock; call lock(...) for each use")
+                cause = "already holds or is waiting for the lock" if is_active else "has lost the lock, and has not been released"
+                raise LeaseholdError(f"{self}: this object {cause}; call lock(...) for each use")
             with suppress(ValueError):  # Another thread may have removed it.
                 self._holds.remove(other)
         if self._is_reentrant and reentry is None:
@@ -311,6 +330,10 @@ class BaseLock:
                 vars(self).pop("_next_loss", None)
             else:
                 hold.lost.add_callback(latch.set)
+
+
+def _caller() -> int:
+    return (current_task_actor() or current_thread_actor()).number
 
 
 def reject_generator(function: Callable[..., object]) -> None:

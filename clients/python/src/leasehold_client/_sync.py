@@ -43,7 +43,8 @@ class Locks(BaseLocks):
     ) -> "Lock":
         """Describes a lock, or several to acquire atomically. Use it in `with`, as a decorator, or via `acquire` and `release`.
 
-        Call it for each use. Times are in seconds.
+        Call it for each use: until a lock object is released and its block has ended, acquiring it again raises LeaseholdError, even after
+        a loss. Times are in seconds.
 
         - `timeout` limits the time in the queue: None waits indefinitely, and 0 is a try-lock. The first attempt may always take 3 s.
         - `ttl` overrides the client's TTL. The limit is the cluster's `ttl-max`, 24 h by default.
@@ -159,6 +160,7 @@ class Lock(BaseLock):
         error = self._acquire(actor)
         if error:
             raise error
+        self._enter_block()
         return self
 
     def __exit__(self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]) -> None:
@@ -170,6 +172,8 @@ class Lock(BaseLock):
         except LockLost:
             if error is None:
                 raise
+        finally:
+            self._leave_block()
 
     def __call__(self, function: Function) -> Function:
         """Decorates a function or an `async def`, so that each call runs under the lock. It gets its token from `current_lock`."""

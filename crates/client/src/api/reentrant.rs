@@ -26,6 +26,9 @@ use crate::types::{BusyInfo, Released};
 /// actor holds the lock, it reacquires it immediately, with the same token. The lock is released with its last guard.
 /// Other actors, in this process or another, wait in the cluster's queue. Tasks that share an actor share the lock.
 ///
+/// Re-entering a lost lock fails with [`Error::NotHeld`] or [`Error::SessionLost`], until the actor has dropped all its
+/// guards. A new token would let the nested call pass the fence with data that its caller read before the loss.
+///
 /// ```no_run
 /// # async fn example(client: leasehold_client::Client) -> Result<(), leasehold_client::Error> {
 /// let lock = client.reentrant("ledger");
@@ -42,20 +45,11 @@ use crate::types::{BusyInfo, Released};
 pub struct ReentrantLock {
     client: Client,
     name: Arc<str>,
-    fails_if_lost: bool,
 }
 
 impl ReentrantLock {
     pub(crate) fn new(client: Client, name: String) -> Self {
-        Self { client, name: name.into(), fails_if_lost: false }
-    }
-
-    /// Makes re-entry through this handle fail while the holder has a guard of a lost lock, with [`Error::NotHeld`] or
-    /// [`Error::SessionLost`]. By default, the lock is acquired again under a new token, and only the earlier guards
-    /// report the loss.
-    #[must_use]
-    pub fn fail_if_lost(self) -> Self {
-        Self { fails_if_lost: true, ..self }
+        Self { client, name: name.into() }
     }
 
     /// Returns the name of the lock.
@@ -69,7 +63,7 @@ impl ReentrantLock {
     pub async fn acquire(&self, holder: &Actor) -> Result<ReentrantGuard, Error> {
         let entry = self.slot_ref(holder);
         let mut slot = entry.slot.lock().await;
-        if let Some(held) = self.try_reenter(&slot)? {
+        if let Some(held) = Self::try_reenter(&slot)? {
             return Ok(held);
         }
         Ok(self.store_guard(&entry, &mut slot, self.builder(holder).acquire().await?))
@@ -83,7 +77,7 @@ impl ReentrantLock {
             let busy = BusyInfo { name: self.name.to_string(), ..BusyInfo::default() };
             return Ok(TryAcquire::Busy(busy));
         };
-        if let Some(held) = self.try_reenter(&slot)? {
+        if let Some(held) = Self::try_reenter(&slot)? {
             return Ok(TryAcquire::Acquired(held));
         }
         let outcome = self.builder(holder).try_acquire().await?;
@@ -96,7 +90,7 @@ impl ReentrantLock {
         let deadline = deadline_for_wait(inner, Wait::For(wait)).unwrap_or_else(|| inner.clock.now());
         let entry = self.slot_ref(holder);
         let Some(mut slot) = with_timeout(wait, entry.slot.lock()).await else { return Ok(None) };
-        if let Some(held) = self.try_reenter(&slot)? {
+        if let Some(held) = Self::try_reenter(&slot)? {
             return Ok(Some(held));
         }
         // Waiting for another task of the same actor may have used up the timeout. Send the request anyway.
@@ -105,13 +99,12 @@ impl ReentrantLock {
         Ok(acquired.map(|guard| self.store_guard(&entry, &mut slot, guard)))
     }
 
-    /// Returns another guard if the actor still holds the lock.
-    fn try_reenter(&self, slot: &Weak<SharedGuard>) -> Result<Option<ReentrantGuard>, Error> {
+    /// Returns another guard if the actor has one, and fails if that guard's lock is lost.
+    fn try_reenter(slot: &Weak<SharedGuard>) -> Result<Option<ReentrantGuard>, Error> {
         let Some(shared_guard) = slot.upgrade() else { return Ok(None) };
         let guard = ReentrantGuard { shared_guard };
         match guard.loss() {
             None => Ok(Some(guard)),
-            Some(_) if !self.fails_if_lost => Ok(None),
             Some(Loss::Ended { reason, .. }) => Err(Error::NotHeld { reason }),
             Some(loss) => Err(Error::SessionLost { loss }),
         }

@@ -219,7 +219,7 @@ async fn proclaim_retries_on_version_conflict_and_fails_after_loss() {
 }
 
 #[tokio::test]
-async fn lost_reentrant_lock_is_reacquired_with_new_token() {
+async fn reentry_into_lost_lock_fails_until_its_guards_are_dropped() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let (lock, me) = (client.reentrant("a"), client.new_actor());
     let acquire = || {
@@ -232,11 +232,16 @@ async fn lost_reentrant_lock_is_reacquired_with_new_token() {
     let watch = cluster.next_watch().await;
     watch.send_event(20, WatchEvent { r#type: EventType::ForceReleased.into(), ..granted_event(1) }).await;
     lost.lost().await;
+    let error = Some(Error::NotHeld { reason: Some(LossReason::Forced) });
+    assert_eq!(lock.try_acquire(&me).await.err(), error);
+    assert_eq!(lock.acquire_timeout(&me, Duration::from_secs(20)).await.err(), error);
+    assert_eq!(lock.acquire(&me).await.err(), error);
+    assert_eq!((lost.token(), lost.depth()), (Token(1), 1));
+    drop(lost);
     let acquiring = acquire();
     cluster.next_acquire().await.1.reply_granted(2, 30_000, false).await;
     let again = acquiring.await.unwrap().unwrap();
     assert_eq!((again.token(), again.depth()), (Token(2), 1));
-    assert!(!lost.is_held());
     let waited = tokio::time::timeout(Duration::from_secs(20), client.reentrant("a").acquire(&me)).await;
     assert_eq!(waited.unwrap().unwrap().token(), Token(2));
 }

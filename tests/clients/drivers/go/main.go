@@ -116,6 +116,8 @@ func (h *handle) execute(c *client, command string, words []string) {
 		h.cancel()
 	case "check":
 		report(h.name, map[bool]string{true: "valid", false: "invalid"}[h.lock.Err() == nil], "")
+	case "token":
+		report(h.name, "token", h.lock.Token())
 	case "await-loss":
 		go h.reportLoss()
 	case "release":

@@ -10,6 +10,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
+import java.util.concurrent.locks.Lock;
 import leasehold.client.FakeLocks;
 import leasehold.client.LockReport;
 import leasehold.client.Locks;
@@ -25,6 +26,8 @@ final class Driver {
         private final String hook;
         /** The thread of each {@code task}, because reentrant locks belong to threads. */
         final Map<String, Executor> tasks = new HashMap<>();
+        /** The lock of each {@code object}. */
+        final Map<String, Lock> objects = new HashMap<>();
 
         private String nodes;
         private Locks locks;

@@ -6,10 +6,14 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
 import java.util.Arrays;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
+import java.util.concurrent.locks.Lock;
 import java.util.function.Function;
+import java.util.function.Supplier;
+import leasehold.client.ClusterLock;
 import leasehold.client.ClusterUnavailableException;
 import leasehold.client.HeldLock;
 import leasehold.client.LockLostException;
@@ -34,6 +38,8 @@ final class Handle {
     private volatile Runnable cancel;
     private volatile Runnable release;
     private volatile HeldLock lock;
+    /** Looks the grant up as the application would. */
+    private volatile Supplier<HeldLock> lookup = () -> lock;
 
     Handle(String name) {
         this.name = name;
@@ -49,6 +55,7 @@ final class Handle {
             case "finish" -> finish.complete(words[2]);
             case "cancel" -> cancel.run();
             case "check" -> report(lock.isHeld() ? "valid" : "invalid", "");
+            case "token" -> executor.execute(() -> reportErrors(this::reportToken));
             case "await-loss" -> reportLoss();
             case "release" -> executor.execute(() -> reportResult("released", release::run));
             case "background" -> {
@@ -72,10 +79,8 @@ final class Handle {
 
     private void start(Driver.Client client, String[] words) {
         var request = parseRequest(client.locks(), words);
-        var task = Arrays.stream(words)
-                .skip(5)
-                .filter(word -> word.startsWith("task="))
-                .findAny();
+        var task = option(words, "task");
+        var object = option(words, "object");
         var wait = switch (words[4]) {
             case "forever" -> null;
             case "longest" -> ChronoUnit.FOREVER.getDuration();
@@ -83,15 +88,27 @@ final class Handle {
         };
         if (words[0].equals("run")) {
             spawn(() -> reportResult("done", () -> runAndRelease(request)));
-        } else if (task.isPresent()) {
+        } else if (task.isPresent() || object.isPresent()) {
             executor = client.tasks.computeIfAbsent(
-                    task.get(), key -> Executors.newSingleThreadExecutor(Handle::newThread));
-            executor.execute(() -> reportErrors(() -> reenter(request.reentrantLock(), wait)));
+                    task.orElse(name), key -> Executors.newSingleThreadExecutor(Handle::newThread));
+            var target = client.objects.computeIfAbsent(
+                    object.orElse(name),
+                    key -> task.isPresent()
+                            ? request.reentrantLock()
+                            : client.locks().lock(Driver.decode(words[2])));
+            executor.execute(() -> reportErrors(() -> lock(target, wait)));
         } else if (wait != null) {
             spawn(() -> onHeld((wait.isZero() ? request.tryAcquire() : request.tryAcquire(wait)).lock()));
         } else {
             spawn(() -> onHeld(request.acquire()));
         }
+    }
+
+    private static Optional<String> option(String[] words, String key) {
+        return Arrays.stream(words)
+                .skip(5)
+                .filter(word -> word.startsWith(key + "="))
+                .findAny();
     }
 
     private void lead(Locks locks, String lockName) {
@@ -182,22 +199,27 @@ final class Handle {
                 case "value" -> request.value(value);
                 case "metadata" -> request.metadata(value);
                 case "actor" -> request.actor(value);
-                case "task" -> request;
+                case "task", "object" -> request;
                 default -> throw new AssertionError("unknown option " + option);
             };
         }
         return words[3].equals("0") ? request : request.ttl(millis(words[3]));
     }
 
-    private void reenter(ReentrantClusterLock reentrant, Duration wait) throws InterruptedException {
+    private void lock(Lock target, Duration wait) throws InterruptedException {
         if (wait == null) {
-            reentrant.lock();
-        } else if (!reentrant.tryLock(wait.toMillis(), MILLISECONDS)) {
+            target.lock();
+        } else if (!target.tryLock(wait.toMillis(), MILLISECONDS)) {
             report("busy", "");
             return;
         }
-        release = reentrant::unlock;
-        onHeld(reentrant.held());
+        release = target::unlock;
+        lookup = target instanceof ClusterLock plain ? plain::held : ((ReentrantClusterLock) target)::held;
+        onHeld(lookup.get());
+    }
+
+    private void reportToken() {
+        report("token", lookup.get().token());
     }
 
     /** A block that throws after a stop keeps its lock. This work leaves nothing running, so it can be released. */

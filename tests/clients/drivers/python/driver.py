@@ -136,6 +136,7 @@ class Driver(ABC):
         self._clients: dict[str, Any] = {}
         self._nodes: dict[str, str | None] = defaultdict(lambda: None)
         self._handles: dict[str, Handle] = {}
+        self._objects: dict[str, Any] = {}
         # The event loop keeps only weak references to tasks.
         self._tasks: set[asyncio.Task[None]] = set()
         report("driver", "ready")
@@ -198,6 +199,8 @@ class Driver(ABC):
             handle.cancel()
         elif command == "check":
             report(handle.name, "invalid" if self._loss(handle) else "valid")
+        elif command == "token":
+            report(handle.name, "token", handle.lock.token)
         elif command == "await-loss":
             self._start(handle, self._report_loss(handle, handle.lock.lost))
         elif command == "release":
@@ -223,10 +226,12 @@ class Driver(ABC):
         """Creates the handle's lock. Returns its worker, and whether it waits without a limit."""
         options: dict[str, Any] = {name: unquote(value) for name, _, value in (word.partition("=") for word in words)}
         options.update({name: int(options[name]) / 1000 for name in ("min_hold", "max_hold", "at_least", "lock_delay") if name in options})
-        task, actor = options.pop("task", ""), options.pop("actor", "")
+        task, actor, shared_object = options.pop("task", ""), options.pop("actor", ""), options.pop("object", "")
         timeout = None if wait == "forever" else sys.float_info.max if wait == "longest" else int(wait) / 1000
         names = map(parse_lock, locks.split(","))
         handle.lock = self._client().lock(*names, timeout=timeout, ttl=int(ttl_ms) / 1000 or None, reentrant=bool(task), **options)
+        if shared_object:
+            handle.lock = self._objects.setdefault(f"{self._name}/{shared_object}", handle.lock)
         return f"{self._name}/{task or actor}" if task or actor else "", timeout is None
 
     async def _acquire(self, handle: Handle, command: str, request: tuple[str, bool]) -> None:

@@ -203,6 +203,8 @@ class Handle {
         } catch {
           return this.report("invalid");
         }
+      case "token":
+        return this.report("token", String(this.lock.token));
       case "await-loss":
         return this.reportLoss();
       case "release":

@@ -240,6 +240,13 @@ impl Handle {
                     self.guard.borrow().as_ref().is_some_and(|guard| with_guard!(guard, guard => guard.is_held()));
                 println!("{name} {}", if is_held { "valid" } else { "invalid" });
             }
+            ("token", []) => {
+                let token = match self.guard.borrow().as_ref().context("no guard")? {
+                    AnyGuard::Plain(guard) => guard.grants()[0].token,
+                    AnyGuard::Reentrant(guard) => guard.token(),
+                };
+                println!("{name} token {token}");
+            }
             ("await-loss", []) => self.report_loss(false),
             ("release", []) => drop(spawn_local(async move { handle.release("released").await })),
             ("finish", ["return"]) if self.was_lost() => {
@@ -356,7 +363,7 @@ impl Request {
     async fn acquire(self, client: &Client) -> Result<TryAcquire<AnyGuard>, Error> {
         let Self { locks, ttl, wait, options } = self;
         if let Some(task) = options.get("task") {
-            let (lock, actor) = (client.reentrant(&locks[0].name).fail_if_lost(), client.actor(task));
+            let (lock, actor) = (client.reentrant(&locks[0].name), client.actor(task));
             return Ok(acquire!(lock, wait, &actor).map(AnyGuard::Reentrant));
         }
         let text = |name| options.get(name).cloned().unwrap_or_default();

@@ -3,6 +3,7 @@ package leasehold.client;
 import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Optional;
 import java.util.WeakHashMap;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
@@ -64,7 +65,10 @@ public final class ClusterLock implements Lock {
     public void unlock() {
         HeldLock hold;
         synchronized (holds) {
-            hold = held();
+            // Prefer the current thread's hold: an unlock after a loss must not release the next holder's lock.
+            hold = ownHold()
+                    .or(() -> holds.keySet().stream().findFirst())
+                    .orElseThrow(() -> new IllegalMonitorStateException("this lock is not held"));
             var owner = holds.get(hold);
             var failedAt = failures.get(Thread.currentThread());
             if (owner.thread() != Thread.currentThread()
@@ -80,25 +84,16 @@ public final class ClusterLock implements Lock {
     }
 
     /**
-     * Returns the current thread's {@link HeldLock}, which provides the fencing token and loss notifications. If the
-     * current thread has not acquired this lock, returns the oldest one that another thread acquired.
+     * Returns the current thread's {@link HeldLock}, which provides the fencing token and loss notifications. Pass it
+     * to other threads that need it: whatever they found here could belong to a later holder.
      *
-     * @throws IllegalMonitorStateException if this lock is not held
+     * @throws IllegalMonitorStateException if the current thread has not locked this lock, or it was unlocked since
      */
     public HeldLock held() {
         synchronized (holds) {
-            // Prefer the current thread's hold: an unlock after a loss must not release the next holder's lock.
-            HeldLock first = null;
-            for (var hold : holds.entrySet()) {
-                if (hold.getValue().thread() == Thread.currentThread()) {
-                    return hold.getKey();
-                }
-                first = first == null ? hold.getKey() : first;
-            }
-            if (first == null) {
-                throw new IllegalMonitorStateException("this lock is not held");
-            }
-            return first;
+            return ownHold()
+                    .orElseThrow(() -> new IllegalMonitorStateException("this thread does not hold the lock " + request
+                            + ": call held() in the thread that locked it, and pass the result on"));
         }
     }
 
@@ -106,6 +101,13 @@ public final class ClusterLock implements Lock {
     @Override
     public Condition newCondition() {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
+    }
+
+    private Optional<HeldLock> ownHold() {
+        return holds.entrySet().stream()
+                .filter(hold -> hold.getValue().thread() == Thread.currentThread())
+                .map(Map.Entry::getKey)
+                .findFirst();
     }
 
     private <E extends Exception> boolean acquire(Acquirer<E> acquirer) throws E {

@@ -48,6 +48,15 @@ class ThreadsTest {
         return work;
     }
 
+    /** Returns the fencing token. */
+    private static long lockInNewThread(ClusterLock lock) {
+        Supplier<Long> acquire = () -> {
+            lock.lock();
+            return lock.held().token();
+        };
+        return CompletableFuture.supplyAsync(acquire, NEW_THREAD).join();
+    }
+
     @Test
     void threadWhoseTryLockFailedCannotUnlock() throws Exception {
         var lock = locks.lock("a");
@@ -78,9 +87,18 @@ class ThreadsTest {
         var lock = locks.lock("a");
         lock.lock();
         fake.lose("a");
-        CompletableFuture.runAsync(lock::lock, NEW_THREAD).get();
+        long next = lockInNewThread(lock);
         assertThrows(LockLostException.class, lock::unlock);
-        assertEquals(lock.held().token(), holderToken(observer, "a"));
+        assertEquals(next, holderToken(observer, "a"));
+    }
+
+    @Test
+    void threadWhoseLockWasUnlockedDoesNotSeeNextHoldersToken() throws Exception {
+        var lock = locks.lock("a");
+        lock.lock();
+        CompletableFuture.runAsync(lock::unlock, NEW_THREAD).get();
+        lockInNewThread(lock);
+        assertThrows(IllegalMonitorStateException.class, lock::held);
     }
 
     @Test

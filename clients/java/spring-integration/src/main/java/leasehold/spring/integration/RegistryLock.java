@@ -1,8 +1,6 @@
 package leasehold.spring.integration;
 
 import java.time.Duration;
-import java.util.HashMap;
-import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.Condition;
 import java.util.concurrent.locks.ReentrantLock;
@@ -20,15 +18,6 @@ final class RegistryLock implements DistributedLock {
         /** Returns null if the lock is unavailable. */
         HeldLock get() throws InterruptedException;
     }
-
-    /** {@code holdCount} is the number of calls to {@code unlock} that remain. */
-    private record LostLock(HeldLock lock, int holdCount) {}
-
-    /**
-     * The locks that a thread failed to re-enter after a loss, and has not unlocked yet. Another thread may hold them
-     * by now.
-     */
-    private static final ThreadLocal<Map<RegistryLock, LostLock>> LOST = ThreadLocal.withInitial(HashMap::new);
 
     /** A shorter explicit TTL is enforced by the client alone, so that one slow response does not lose the lock. */
     private static final Duration LEASE_MIN = Duration.ofSeconds(2);
@@ -61,9 +50,7 @@ final class RegistryLock implements DistributedLock {
     private void acquire(LockRequest configured) {
         localLock.lock();
         try {
-            if (!acquireClusterLock(configured::acquireUninterruptibly)) {
-                lostLock().lock().check();
-            }
+            acquireClusterLock(configured::acquireUninterruptibly);
         } catch (InterruptedException impossible) {
             throw new AssertionError(impossible);
         }
@@ -72,9 +59,7 @@ final class RegistryLock implements DistributedLock {
     @Override
     public void lockInterruptibly() throws InterruptedException {
         localLock.lockInterruptibly();
-        if (!acquireClusterLock(request::acquire)) {
-            lostLock().lock().check();
-        }
+        acquireClusterLock(request::acquire);
     }
 
     @Override
@@ -117,16 +102,7 @@ final class RegistryLock implements DistributedLock {
     }
 
     private void release() {
-        if (!localLock.isHeldByCurrentThread()) {
-            var lost = lostLock();
-            if (lost.holdCount() > 1) {
-                LOST.get().put(this, new LostLock(lost.lock(), lost.holdCount() - 1));
-            } else {
-                LOST.get().remove(this);
-            }
-            lost.lock().check(); // Always throws LockLostException.
-            return;
-        }
+        requireOwner();
         if (localLock.getHoldCount() > 1) {
             localLock.unlock();
             return;
@@ -160,23 +136,19 @@ final class RegistryLock implements DistributedLock {
     }
 
     long token() {
-        return (localLock.isHeldByCurrentThread() ? held : lostLock().lock()).token();
+        requireOwner();
+        return held.token();
     }
 
-    /** Returns the lost lock of a thread that does not hold {@link #localLock}, and throws if it has none. */
-    private LostLock lostLock() {
-        var lost = LOST.get().get(this);
-        if (lost == null) {
+    private void requireOwner() {
+        if (!localLock.isHeldByCurrentThread()) {
             throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
         }
-        return lost;
     }
 
     /** Implements {@code renewLock}. {@code ttl} is null for the default. */
     void renew(Duration ttl) {
-        if (!localLock.isHeldByCurrentThread()) {
-            throw new IllegalMonitorStateException("this thread does not hold the lock " + request);
-        }
+        requireOwner();
         if (ttl != null || hasTimeLimit) {
             limit(ttl == null ? request.ttl() : ttl);
         }
@@ -218,25 +190,22 @@ final class RegistryLock implements DistributedLock {
                 }
             }
             if (held != null) {
-                LOST.get().remove(this);
                 hasTimeLimit = false;
                 held.outliveClient();
                 registry.setLocked(this, true);
             }
             return held != null;
         }
-        if (held.isHeld()) {
-            return true;
-        }
-        // The lock was lost. Reset the local state, so that the next call acquires it again: leader election relocks
-        // repeatedly to check that it is still the leader.
-        LOST.get().put(this, new LostLock(held, localLock.getHoldCount() - 1)); // The failed call does not count.
-        held = null;
-        registry.setLocked(this, false);
-        while (localLock.isHeldByCurrentThread()) {
+        // A new grant would let the outer call continue under a token that it never had, so a re-entry fails until the
+        // last unlock. Even tryLock throws: Spring's leader election relocks to check that it is still the leader, and
+        // unlocks only after an exception.
+        try {
+            held.check();
+        } catch (LockLostException loss) {
             localLock.unlock();
+            throw loss;
         }
-        return false;
+        return true;
     }
 
     private static HeldLock lockOrNull(Attempt attempt) {

@@ -80,26 +80,26 @@ class LockRegistryTest {
     }
 
     @Test
-    void threadKeepsItsTokenWhileAnotherThreadHoldsLostLock() throws Exception {
+    void reentryIntoLostLockFailsUntilLastUnlock() {
         var lock = registry.obtain("group");
         lock.lock();
         lock.lock();
         long token = registry.token("group");
         fake.lose("app/group");
-        assertEquals(token, registry.token("group"));
-        assertFalse(lock.tryLock()); // This lets other threads acquire the lock.
-        long next = CompletableFuture.supplyAsync(() -> {
-                    lock.lock();
-                    return registry.token("group");
-                })
-                .get();
-        assertTrue(next > token);
         for (int holds = 2; holds > 0; holds--) {
+            assertThrows(LockLostException.class, lock::tryLock);
+            assertThrows(LockLostException.class, lock::lock);
+            assertFalse(CompletableFuture.supplyAsync(lock::tryLock, task -> new Thread(task).start())
+                    .join());
             assertEquals(token, registry.token("group"));
-            assertThrows(LockLostException.class, lock::unlock);
+            if (holds > 1) {
+                lock.unlock();
+            }
         }
+        assertThrows(LockLostException.class, lock::unlock);
         assertThrows(IllegalMonitorStateException.class, () -> registry.token("group"));
-        assertEquals(next, holderToken(locks, "app/group"));
+        lock.lock();
+        assertTrue(registry.token("group") > token);
     }
 
     @Test
@@ -115,10 +115,6 @@ class LockRegistryTest {
         lock.tryLock(0, TimeUnit.SECONDS);
         assertThrows(IllegalMonitorStateException.class, lock::unlock);
         waiter.get().close();
-        lock.lock();
-        fake.lose("app/group");
-        waitUntil(() -> !lock.tryLock());
-        assertThrows(LockLostException.class, lock::unlock);
     }
 
     @Test
