@@ -1,10 +1,12 @@
 //! File descriptor limits. If clients exhausted the process's descriptors, the node could neither open its log nor
 //! connect to its peers.
 
-use std::fs::File;
-use std::os::fd::AsRawFd;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::simulation;
 
 /// The number of descriptors reserved for the log, snapshots and peers, if the limit is high enough.
 const RESERVED_FDS: u64 = 256;
@@ -20,12 +22,56 @@ pub fn raise_limit() -> Option<u64> {
     if raised { wanted } else { current }
 }
 
-/// Returns whether only the reserved descriptors remain, which clients must not use. A new descriptor gets the lowest
-/// free number, so opening one indicates how many are in use.
+/// How many more descriptors the process can open, in descending order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Supply {
+    Ample,
+    /// Only the reserve remains. Its first half may be lent to connections that are closed within seconds.
+    Reserve,
+    /// Only the second half of the reserve remains, which is for the log, snapshots and peers alone.
+    Critical,
+    Exhausted,
+}
+
+impl Supply {
+    /// Measures the supply. A new descriptor gets the lowest free number, so opening one indicates how many are in use.
+    #[must_use]
+    pub fn now() -> Self {
+        // The nodes of a simulation share their process with other runs.
+        if simulation::is_running() {
+            return Self::Ample;
+        }
+        let Ok(next) = open_descriptor() else { return Self::Exhausted };
+        let Some(limit) = getrlimit(Resource::Nofile).current else { return Self::Ample };
+        match limit.saturating_sub(u64::try_from(next.as_raw_fd()).unwrap_or_default()) {
+            free if free > reserve(limit) => Self::Ample,
+            free if free > reserve(limit) / 2 => Self::Reserve,
+            _ => Self::Critical,
+        }
+    }
+
+    /// Returns what a listener would measure after it has accepted another connection.
+    #[must_use]
+    pub fn after_next_connection() -> Self {
+        match open_descriptor() {
+            Ok(_connection) => Self::now().min(Self::Critical),
+            Err(_) => Self::now(),
+        }
+    }
+}
+
+/// Returns how many descriptors of the reserve one listener may borrow. The gRPC, HTTP and Redis ports together stay
+/// within the half that may be lent, so a flood on one of them leaves the others their share.
 #[must_use]
-pub fn is_near_fd_limit() -> bool {
-    let Some(limit) = getrlimit(Resource::Nofile).current else { return false };
-    let reserved = RESERVED_FDS.min(limit / 4);
-    let next = File::open("/dev/null").map(|file| u64::try_from(file.as_raw_fd()).unwrap_or_default());
-    next.is_ok_and(|next| next >= limit - reserved)
+pub fn loan_per_listener() -> usize {
+    let reserve = getrlimit(Resource::Nofile).current.map_or(RESERVED_FDS, reserve);
+    usize::try_from(reserve / 8).unwrap_or_default().max(1)
+}
+
+fn reserve(limit: u64) -> u64 {
+    RESERVED_FDS.min(limit / 4)
+}
+
+fn open_descriptor() -> io::Result<OwnedFd> {
+    io::stderr().as_fd().try_clone_to_owned()
 }

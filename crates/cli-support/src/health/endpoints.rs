@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
+use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
 use leasehold_platform::names;
+use leasehold_platform::net::NO_MORE_CONNECTIONS_MESSAGE;
 
 use crate::output::print_notice;
 
@@ -30,8 +31,13 @@ impl EndpointCheck {
         let Some(status) = responses.iter().flatten().max_by_key(|status| status.leader.is_some()) else {
             return check;
         };
-        for (address, _) in options.endpoints.iter().zip(&responses).filter(|(_, response)| response.is_none()) {
+        for (address, response) in options.endpoints.iter().zip(&responses) {
+            let Err(error) = response else { continue };
             match find_node(&status.nodes, address).await {
+                Some(node) if error.to_string().contains(NO_MORE_CONNECTIONS_MESSAGE) => check.problems.push(format!(
+                    "node {} has reached its limit of connections at {address} (share one connection per client process)",
+                    node.id
+                )),
                 Some(node) if node.up => check.problems.push(format!(
                     "node {} is up, but does not respond at {address} (check the firewall and its listen address)",
                     node.id
@@ -57,11 +63,11 @@ impl EndpointCheck {
 }
 
 /// Tries twice, because a busy node may miss one timeout.
-async fn query(options: &ClientOptions, address: &str) -> Option<StatusResponse> {
+async fn query(options: &ClientOptions, address: &str) -> Result<StatusResponse, Error> {
     let options = ClientOptions { endpoints: vec![address.to_owned()], ..options.clone() };
     match cluster_status(&options).await {
-        Ok(status) => Some(status),
-        Err(_) => cluster_status(&options).await.ok(),
+        Ok(status) => Ok(status),
+        Err(_) => cluster_status(&options).await,
     }
 }
 

@@ -19,7 +19,11 @@ pub(crate) enum Problem {
     HungDisk,
     SlowDisk,
     FullDisk,
+    /// It cannot write a new file, although its disk has room. Its log works until it needs one.
+    UnwritableDisk,
     NoDescriptors,
+    /// It has file descriptors only for its log and its peers, so the clients of another node could not move to it.
+    RejectsClients,
     Starved,
     Detached,
     /// Its log lacks committed entries.
@@ -33,7 +37,15 @@ pub(crate) enum Problem {
 impl Problem {
     /// Returns whether a voter with this problem still stores entries, if only slowly or for a while.
     fn allows_commits(self) -> bool {
-        matches!(self, Self::SlowDisk | Self::FullDisk | Self::Starved | Self::SlowApply)
+        matches!(
+            self,
+            Self::SlowDisk
+                | Self::FullDisk
+                | Self::UnwritableDisk
+                | Self::RejectsClients
+                | Self::Starved
+                | Self::SlowApply
+        )
     }
 }
 
@@ -55,7 +67,9 @@ impl Assessment {
                 (Problem::HungDisk, disk.is_hung()),
                 (Problem::SlowDisk, disk.is_slow()),
                 (Problem::FullDisk, report.lacks_disk_space),
+                (Problem::UnwritableDisk, report.write_error.is_some()),
                 (Problem::NoDescriptors, report.lacks_descriptors),
+                (Problem::RejectsClients, report.rejects_clients),
                 (Problem::Starved, report.lacks_cpu),
                 (Problem::Detached, evidence.is_detached),
                 (Problem::Lagging, report.stored_index < index),
@@ -79,13 +93,15 @@ impl Assessment {
     }
 
     /// Returns whether relying on this voter instead of `other` makes nothing worse. Nodes that all have the same
-    /// problem must be able to restart with its remedy. A full disk is the exception: any write may be its last.
+    /// problem must be able to restart with its remedy. A full or unwritable disk is the exception: any write may be
+    /// its last.
     pub(crate) fn can_replace(&self, other: Option<&Self>) -> bool {
         // Unlike a lagging node, these do not recover by themselves.
         let is_lost =
             |problem: &Problem| matches!(problem, Problem::Stopping | Problem::HungDisk | Problem::NoDescriptors);
         self.can_commit()
             && !self.problems.contains(&Problem::FullDisk)
+            && !self.problems.contains(&Problem::UnwritableDisk)
             && other.is_none_or(|other| other.problems.iter().any(is_lost) || self.problems.is_subset(&other.problems))
     }
 
@@ -94,7 +110,9 @@ impl Assessment {
         let is_suitable = |report: &Progress| {
             !report.is_backing_off && 2 * (1 + report.reachable_peers.intersection(voters).count()) > voters.len()
         };
-        self.is_working() && self.report.as_ref().is_none_or(is_suitable)
+        // A leader needs no clients of its own, and a leak of connections usually affects all nodes.
+        self.problems.iter().all(|problem| *problem == Problem::RejectsClients)
+            && self.report.as_ref().is_none_or(is_suitable)
     }
 }
 

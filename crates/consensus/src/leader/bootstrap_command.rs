@@ -203,7 +203,7 @@ pub fn time_to_counter(time: Duration) -> u64 {
 }
 
 /// The inverse of `time_to_counter`.
-pub(super) fn counter_to_time(counter: u64) -> Duration {
+pub(crate) fn counter_to_time(counter: u64) -> Duration {
     let nanos = u128::from(counter) * Duration::from_secs(1).as_nanos() / TOKENS_PER_SECOND;
     Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
 }

@@ -1,13 +1,16 @@
 //! Measures a node's disk usage, and checks that the disk can take the next write.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
 use super::RaftInstance;
+use crate::leader::failover::monitor::Writability;
 use crate::storage::disk_space;
 use crate::storage::log::SEGMENT_BYTES;
 use crate::types::runtime::spawn_blocking;
@@ -17,6 +20,8 @@ use crate::types::{StopReason, histogram};
 const SAMPLE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How old the evidence about the disk may get: a disk that has not been written for this long gets a test write.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// A working disk gets a test file with every fifth check, because that costs a commit of the file system's journal.
+const CHECKS_PER_TEST_FILE: usize = 5;
 
 /// One sample of the data directory's disk usage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -73,18 +78,53 @@ impl RaftInstance {
         }
     }
 
-    /// Reveals a full disk, which test writes miss because they overwrite allocated space. Runs until it is dropped.
-    pub(super) async fn check_free_space(&self) {
-        loop {
-            let (storage, dir) = (self.options.storage.clone(), self.options.data_dir.clone());
+    /// Reveals a disk that cannot take a new file, which test writes miss because they overwrite allocated space. Runs
+    /// until it is dropped.
+    ///
+    /// Creating a real file covers every cause: inodes, quotas, a read-only mount, permissions. The checks run one at a
+    /// time, so a hung disk blocks one thread and no task but this one. [`Self::test_idle_disk`] reveals that disk.
+    pub(super) async fn check_writability(&self) {
+        let mut writability = Writability::Writable;
+        for check in (0..CHECKS_PER_TEST_FILE).cycle() {
+            let is_test_due = check == 0 || writability != Writability::Writable;
+            let (storage, root) = (self.options.storage.clone(), self.options.data_dir.clone());
+            let test_files = [
+                (root.clone(), 0),
+                (self.data_dir.snapshot_dir(), 0),
+                (self.data_dir.log_dir().join("wal"), SEGMENT_BYTES),
+            ];
             let snapshots = Arc::clone(&self.snapshots);
-            let is_full = spawn_blocking(move || {
-                let needed = SEGMENT_BYTES + snapshots.bytes_for_next();
-                storage.backend().free_bytes(&dir).is_some_and(|free| free < needed)
+            let checked = spawn_blocking(move || {
+                let (backend, needed) = (storage.backend(), SEGMENT_BYTES + snapshots.bytes_for_next());
+                let free = backend.free_bytes(&root).unwrap_or(u64::MAX);
+                if free < needed {
+                    return Writability::Full;
+                }
+                // On a disk that is nearly full, the test must not compete with the log for the last space.
+                let bytes_max = (free - needed).max(1);
+                let mut due = test_files.iter().filter(|_| is_test_due);
+                match due.try_for_each(|(dir, bytes)| backend.test_new_file(dir, bytes_max.min(*bytes))) {
+                    // The process's own limit on descriptors is reported separately.
+                    Err(error) if Errno::from_io_error(&error) != Some(Errno::MFILE) => {
+                        Writability::Failed(describe_write_error(&error))
+                    }
+                    _ => Writability::Writable,
+                }
             });
-            self.stalls.record_disk_space(is_full.await.unwrap_or(true));
+            writability = checked.await.unwrap_or(Writability::Full);
+            self.stalls.record_writability(&writability);
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
+    }
+}
+
+/// Omits the test file's name, which differs each time.
+fn describe_write_error(error: &io::Error) -> String {
+    match error.kind() {
+        // The system's text, "No space left on device", would contradict `df`.
+        io::ErrorKind::StorageFull => "no inodes or space left".to_owned(),
+        _ if error.raw_os_error().is_some() => error.to_string(),
+        kind => kind.to_string(),
     }
 }
 

@@ -312,9 +312,9 @@ impl Node {
     /// Returns this node's view of the cluster. Queries all members with a short timeout.
     pub async fn status(&self) -> ClusterStatus {
         let instance = self.instance();
-        let (cluster, log_time, level, access_required) = {
+        let (cluster, log_time, level, access_required, next_token) = {
             let state = instance.published.state.read();
-            (state.cluster(), state.now(), state.level(), state.is_token_required())
+            (state.cluster(), state.now(), state.level(), state.is_token_required(), state.next_token())
         };
         let leader = *instance.known_leader.node_number().borrow();
         let (members, health) = instance.query_health().await;
@@ -326,12 +326,13 @@ impl Node {
             status::operator_advice(&members, access_required, foreign_nodes).filter(|_| restriction.is_none());
         let advice = status::with_waiting_nodes(&members, advice);
         let rehearsal = instance.identity.is_rehearsal().then(|| REHEARSAL_NOTICE.to_owned());
+        let tokens = status::tokens_ahead_advice(next_token, instance.transport.peer_clocks.median_time());
         let can_commit = health.can_commit();
         // A node without a leader reports that as its problem. The other nodes may be serving, so `cluster health`
         // disregards it, and relies on the tolerance. If they cannot commit, that must therefore be absent.
         let failures_tolerated = health.failures_tolerated().filter(|_| leader.is_some() || can_commit);
         ClusterStatus {
-            advice: rehearsal.into_iter().chain(advice).reduce(|all, item| format!("{all}; {item}")),
+            advice: rehearsal.into_iter().chain(advice).chain(tokens).reduce(|all, item| format!("{all}; {item}")),
             problem: status::describe_problem(leader, &membership_state, &members)
                 .or(restriction)
                 .or_else(|| instance.commit_stall_reason())

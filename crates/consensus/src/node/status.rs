@@ -6,18 +6,22 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_platform::tls::expiry_warning;
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::{ClusterId, LEVEL_MIN, LogTime};
+use leasehold_state_machine::{ClusterId, FencingToken, LEVEL_MIN, LogTime};
 
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::join::percent_applied;
 use crate::cluster::stale_peers::stale_peers_warning;
 use crate::integrity::divergence::PeerAgreement;
+use crate::leader::bootstrap_command::counter_to_time;
 use crate::raft::progress::Progress;
 use crate::storage::remedy::CHECK_NODES_ADVICE;
 use crate::transport::convert::role_from_pb;
 use crate::transport::links::LinkStats;
 use crate::transport::{Transport, is_from_member};
 use crate::types::{Member, NodeNumber, RaftId, Role, format_node_numbers};
+
+/// How far the token counter may be ahead of the clocks without a warning. A restore takes longer than this.
+const TOKEN_LEAD_MAX: Duration = Duration::from_secs(60);
 
 /// One node's view of the cluster.
 #[derive(Debug, Clone)]
@@ -154,6 +158,18 @@ pub(crate) fn with_waiting_nodes(members: &[NodeState], advice: Option<String>) 
         .map(|((node, address), reason)| format!("node {node} at {address} is waiting to join, and reports: {reason}"));
     let items: Vec<String> = waiting.chain(advice).collect();
     (!items.is_empty()).then(|| items.join("; "))
+}
+
+/// Warns if the tokens have followed clocks that were ahead. A restore cannot derive them from the time then (M86).
+pub(crate) fn tokens_ahead_advice(next_token: FencingToken, now: Duration) -> Option<String> {
+    let lead = counter_to_time(next_token.0).saturating_sub(now);
+    (lead > TOKEN_LEAD_MAX).then(|| {
+        format!(
+            "fencing tokens are {} ahead of the clocks, so a backup from before the clocks were wrong would restore \
+             lower tokens: take a new backup, unless you already have",
+            humantime::format_duration(Duration::from_secs(lead.as_secs() / 60 * 60))
+        )
+    })
 }
 
 fn stale_peers_advice(members: &[NodeState]) -> Option<String> {
@@ -303,6 +319,15 @@ pub(crate) fn test_node(id: u64, is_up: bool) -> NodeState {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tokens_more_than_a_minute_ahead_of_the_clocks_cause_a_warning() {
+        let now = Duration::from_secs(1_800_000_000);
+        let advice =
+            |lead_s| tokens_ahead_advice(FencingToken(crate::time_to_counter(now + Duration::from_secs(lead_s))), now);
+        assert_eq!(advice(59), None);
+        assert!(advice(7_230).unwrap().starts_with("fencing tokens are 2h ahead of the clocks"));
+    }
 
     #[test]
     fn problem_describes_missing_quorum_or_leader() {

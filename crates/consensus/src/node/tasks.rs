@@ -87,7 +87,7 @@ impl RaftInstance {
         });
         self.spawn_until_stopped(|node| async move { echo::run(&node.stalls).await });
         self.spawn_until_stopped(|node| async move { node.stop_with(node.test_idle_disk().await) });
-        self.spawn_until_stopped(|node| async move { node.check_free_space().await });
+        self.spawn_until_stopped(|node| async move { node.check_writability().await });
         self.spawn_until_stopped(|node| async move {
             node.stop_with(node.failover.run(&node.forwarder).await);
         });

@@ -35,8 +35,12 @@ pub(crate) struct Progress {
     pub(crate) lacks_cpu: bool,
     /// Whether it is out of file descriptors. Open connections still work, but a new leader needs new ones.
     pub(crate) lacks_descriptors: bool,
+    /// Whether it rejects new clients, to keep its last file descriptors for its log and its peers.
+    pub(crate) rejects_clients: bool,
     /// Whether its disk has no room for another log segment and snapshot.
     pub(crate) lacks_disk_space: bool,
+    /// Why it cannot write a new file, although its disk has room.
+    pub(crate) write_error: Option<String>,
     /// Whether it has no memory for more locks.
     pub(crate) lacks_memory: bool,
     /// Whether it has begun to shut down. It may serve for a few more seconds, while its Redis clients move.
@@ -82,8 +86,10 @@ impl From<pb::Progress> for Progress {
             reachable_peers: message.reachable_peers.into_iter().map(RaftId).collect(),
             is_backing_off: message.is_backing_off,
             lacks_cpu: message.lacks_cpu,
-            lacks_disk_space: message.lacks_disk_space,
-            lacks_descriptors: message.lacks_descriptors,
+            lacks_disk_space: message.lacks_disk_space && message.write_error.is_none(),
+            write_error: message.write_error,
+            lacks_descriptors: message.lacks_descriptors && !message.lacks_only_client_descriptors,
+            rejects_clients: message.lacks_only_client_descriptors,
             lacks_memory: message.lacks_memory,
             is_stopping: message.is_stopping,
         }
@@ -106,10 +112,25 @@ impl From<Progress> for pb::Progress {
             is_backing_off: progress.is_backing_off,
             step_down_delay_ms: 0,
             lacks_cpu: progress.lacks_cpu,
-            lacks_disk_space: progress.lacks_disk_space,
-            lacks_descriptors: progress.lacks_descriptors,
+            lacks_disk_space: progress.lacks_disk_space || progress.write_error.is_some(),
+            write_error: progress.write_error,
+            lacks_descriptors: progress.lacks_descriptors || progress.rejects_clients,
+            lacks_only_client_descriptors: progress.rejects_clients && !progress.lacks_descriptors,
             lacks_memory: progress.lacks_memory,
             is_stopping: progress.is_stopping,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn problems_that_older_builds_do_not_know_also_set_the_nearest_older_field() {
+        let report = Progress { write_error: Some("quota".to_owned()), rejects_clients: true, ..Progress::default() };
+        let message = pb::Progress::from(report.clone());
+        assert!(message.lacks_disk_space && message.lacks_descriptors);
+        assert_eq!(Progress::from(message), report);
     }
 }

@@ -1,5 +1,6 @@
 //! The storage backend for the log and the checkpoint. Simulations supply their own.
 
+use std::io::Write as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::{fmt, io};
@@ -7,7 +8,7 @@ use std::{fmt, io};
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError};
 use rustix::fs::statvfs;
 
-use crate::storage::log::{MarkerStorage, Wal, open_marker, open_wal};
+use crate::storage::log::{MarkerStorage, Wal, allocate, open_marker, open_wal};
 
 /// Opens the storage for the log and the checkpoint. All methods block.
 pub trait Backend: Send + Sync + 'static {
@@ -26,6 +27,10 @@ pub trait Backend: Send + Sync + 'static {
     /// Returns the space that is available for `dir`, or `None` if the file system does not report it.
     fn free_bytes(&self, _dir: &Path) -> Option<u64> {
         None
+    }
+    /// Fails unless a new file of `bytes` bytes can be written in `dir`. Leaves nothing behind.
+    fn test_new_file(&self, _dir: &Path, _bytes: u64) -> io::Result<()> {
+        Ok(())
     }
 }
 
@@ -80,6 +85,20 @@ impl Backend for FileBackend {
 
     fn free_bytes(&self, dir: &Path) -> Option<u64> {
         disk_space(dir).map(|(_, free)| free)
+    }
+
+    fn test_new_file(&self, dir: &Path, bytes: u64) -> io::Result<()> {
+        // The file has no name, so neither a crash nor a copy of the directory can find it.
+        let mut file = tempfile::tempfile_in(dir)?;
+        if bytes == 0 {
+            return Ok(());
+        }
+        // Only an allocation reveals a user's quota. It is undone at once, because the log may need that space.
+        allocate(&file, bytes)?;
+        file.set_len(0)?;
+        // A network file system reports its errors only on a sync.
+        file.write_all(&[0])?;
+        file.sync_data()
     }
 }
 

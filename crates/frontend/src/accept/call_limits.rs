@@ -10,6 +10,7 @@ use leasehold_platform::net::TlsStatus;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Request;
 
+use super::rejections::Shortage;
 use super::request_throttle::OpenCallCounter;
 use super::slots::ConnectionSlot;
 use crate::error::CallError;
@@ -54,6 +55,11 @@ impl ConnectionInfo {
         let [waits, streams, status_waits] = [WAITS_MAX, STREAMS_MAX, STATUS_WAITS_MAX].map(semaphore);
         let semaphores = Arc::new(CallSemaphores { waits, streams, status_waits });
         Self { address, tls_status, slot, open_calls: OpenCallCounter::default(), semaphores }
+    }
+
+    /// Returns why this is an overflow connection, or `None` if it was admitted.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        self.slot.shortage
     }
 
     pub(super) fn has_long_lived_calls(&self) -> bool {

@@ -9,18 +9,16 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::stream::{Stream, unfold};
-use leasehold_consensus::runtime;
-use leasehold_platform::descriptors::is_near_fd_limit;
+use leasehold_platform::descriptors::Supply;
 use leasehold_platform::net::{self, Listener, TlsStatus};
-use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
-use tokio::sync::Semaphore;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 use super::call_limits::ConnectionInfo;
 use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
 use super::read_throttle::ReadThrottle;
-use super::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
+use super::rejections::Shortage;
 use super::releases::DeferredEnd;
 use super::request_throttle::OpenCallCounter;
 use super::silence::{CALL_SILENCE_MAX, SilenceTimer};
@@ -32,9 +30,6 @@ use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 /// Delay after a failed accept, for example when the process is out of file descriptors.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// Maximum number of rejected connections that are closed gracefully at the same time. Any others are closed abruptly.
-const GRACEFUL_CLOSES_MAX: usize = 64;
-const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Size of the buffer used to drain the rest of a rejected request.
 const DISCARD_BUFFER_BYTES: usize = 8 * 1024;
 
@@ -44,20 +39,7 @@ pub(crate) struct Acceptor {
     slots: Arc<ConnectionSlots>,
     handler: Arc<CallHandler>,
     abort: CancellationToken,
-    rejection_log: RejectionLog,
-    close_permits: Arc<Semaphore>,
     gauge: ConnectionGauge,
-}
-
-/// Closes a rejected connection. Drains its input first, so that the client sees EOF instead of a reset.
-async fn close_gracefully(mut stream: net::Connection, close_permits: Arc<Semaphore>) {
-    let Ok(_permit) = close_permits.try_acquire() else { return };
-    let shutdown = async {
-        stream.shutdown().await?;
-        tokio::io::copy(&mut stream, &mut tokio::io::sink()).await
-    };
-    // The connection is dropped regardless of the result.
-    let _result = tokio::time::timeout(GRACEFUL_CLOSE_TIMEOUT, shutdown).await;
 }
 
 /// The remote end of a connection, as passed to HTTP handlers.
@@ -68,6 +50,13 @@ pub(crate) struct Peer {
     pub(crate) streaming: StreamingFlag,
     pub(super) slot: Arc<ConnectionSlot>,
     pub(super) open_calls: OpenCallCounter,
+}
+
+impl Peer {
+    /// Returns why this is an overflow connection, or `None` if it was admitted.
+    pub(crate) fn shortage(&self) -> Option<Shortage> {
+        self.slot.shortage
+    }
 }
 
 /// An accepted connection. Its I/O fails when it is aborted or evicted, when the header deadline expires, or when it has
@@ -103,8 +92,6 @@ impl Acceptor {
             slots: ConnectionSlots::new(handler.options().connections_max),
             handler,
             abort,
-            rejection_log: RejectionLog::default(),
-            close_permits: Arc::new(Semaphore::new(GRACEFUL_CLOSES_MAX)),
             gauge: ConnectionGauge::for_api(api),
         }
     }
@@ -116,18 +103,8 @@ impl Acceptor {
             tokio::task::yield_now().await;
             match self.listener.accept().await {
                 Ok((stream, address)) => {
-                    let (max, idle_max) = (self.handler.options().connections_max, self.handler.options().idle_timeout);
-                    let is_low_on_descriptors = is_near_fd_limit();
-                    let Some(slot) = self.slots.allocate(is_low_on_descriptors, &self.abort) else {
-                        if is_low_on_descriptors {
-                            self.rejection_log.record(&LOW_DESCRIPTORS_MESSAGE);
-                            continue;
-                        }
-                        self.rejection_log
-                            .record(&format_args!("this port has reached its limit of {max} connections"));
-                        runtime::spawn(close_gracefully(stream, Arc::clone(&self.close_permits)));
-                        continue;
-                    };
+                    let Some(slot) = self.slots.allocate(Supply::now(), &self.abort) else { continue };
+                    let idle_max = self.handler.options().idle_timeout;
                     let connection = Connection {
                         stream,
                         idle_max,
@@ -146,7 +123,7 @@ impl Acceptor {
                     return (connection, address);
                 }
                 Err(error) => {
-                    self.rejection_log.record(&error);
+                    self.slots.rejection_log.record(&error);
                     tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }

@@ -1,4 +1,4 @@
-//! Logs connections that are rejected for lack of capacity.
+//! The reasons for which a listener has no room for a connection, and their log.
 //!
 //! At most one summary line is logged per minute, because a line per connection would flood the log of an overloaded
 //! server.
@@ -6,12 +6,32 @@
 use std::time::Duration;
 
 use leasehold_consensus::clock::Clock;
+use leasehold_platform::net::NO_MORE_CONNECTIONS_MESSAGE;
 use parking_lot::Mutex;
 use tracing::warn;
 
+use crate::error::CallError;
 use crate::metrics;
 
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+/// What a listener lacks to admit a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Shortage {
+    #[error(
+        "the node is out of file descriptors; the rest are reserved for the Raft log and peers (raise LimitNOFILE or ulimit \
+         -n, or find the client that leaks connections)"
+    )]
+    Descriptors,
+    #[error("this port has reached its limit of {0} connections (share one connection per client process)")]
+    Connections(usize),
+}
+
+impl From<Shortage> for CallError {
+    fn from(shortage: Shortage) -> Self {
+        Self::NotReady { reason: format!("{NO_MORE_CONNECTIONS_MESSAGE}, because {shortage}") }
+    }
+}
 
 /// Rate-limited log of the connections that one listener has rejected.
 #[derive(Debug, Default)]
@@ -45,10 +65,6 @@ impl RejectionLog {
         Some(std::mem::take(&mut unreported.count))
     }
 }
-
-/// The rejection reason when the process is low on file descriptors.
-pub(crate) const LOW_DESCRIPTORS_MESSAGE: &str =
-    "low on file descriptors; the rest are reserved for the Raft log and peers (raise LimitNOFILE or ulimit -n)";
 
 #[cfg(test)]
 mod tests {

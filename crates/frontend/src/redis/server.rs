@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_consensus::runtime;
-use leasehold_platform::descriptors::is_near_fd_limit;
+use leasehold_platform::descriptors::Supply;
 use leasehold_platform::net::{Socket, TlsPort};
 use leasehold_platform::tls::Protocol;
 use leasehold_redis::ERROR_CODE;
@@ -31,7 +31,6 @@ use super::script_cache::ScriptCache;
 use super::sentinel::SentinelMonitor;
 use super::stream::ClientStream;
 use super::transport::Transport;
-use crate::accept::rejections::{LOW_DESCRIPTORS_MESSAGE, RejectionLog};
 use crate::accept::slots::{ConnectionSlot, ConnectionSlots};
 use crate::calls::{CallHandler, CallTiming};
 use crate::error::CallError;
@@ -41,8 +40,9 @@ use crate::quota::RateLimiter;
 
 /// Delay after a failed accept, for example when file descriptors are exhausted.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// Sent when the connection limit is reached. The wording matches Redis.
-const MAX_CLIENTS_REPLY: &[u8] = b"-ERR max number of clients reached\r\n";
+/// Sent on an overflow connection. Redis sends the same if it lacks file descriptors, and libraries retry only if the
+/// text matches exactly.
+const MAX_CLIENTS_ERROR: &str = "ERR max number of clients reached";
 /// Sent to new connections while this node has lost contact with its cluster.
 const NO_LEADER_MESSAGE: &str = "this node has no leader: connect to another node";
 /// How long a rejected client has to complete the TLS handshake and read the reply.
@@ -168,7 +168,6 @@ pub(crate) async fn serve(
     runtime::spawn(async move { stopped.run_until_cancelled(sentinel_server.sentinel.run()).await });
     let max = server.options().connections_max;
     let (slots, open_connections) = (ConnectionSlots::new(max), watch::Sender::new(()));
-    let rejections = RejectionLog::default();
     let security = server.calls.options().security.clone();
     let tls_port = security.map(|security| security.port(Protocol::Redis, Api::Redis.name()));
     let mut redirected = pin!(async {
@@ -188,28 +187,23 @@ pub(crate) async fn serve(
         let (stream, peer) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                rejections.record(&error);
+                slots.rejection_log.record(&error);
                 tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
                 continue;
             }
         };
-        let is_low_on_descriptors = is_near_fd_limit();
-        let Some(slot) = slots.allocate(is_low_on_descriptors, abort) else {
+        let Some(slot) = slots.allocate(Supply::now(), abort) else {
             server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
-            debug!(%peer, max, "rejected a connection");
-            if is_low_on_descriptors {
-                rejections.record(&LOW_DESCRIPTORS_MESSAGE);
-            } else {
-                rejections.record(&format_args!("this port has reached its limit of {max} connections"));
-            }
-            // A new socket has buffer space. If the write fails anyway, the client just sees the connection close.
-            let _sent = stream.try_write(MAX_CLIENTS_REPLY);
             continue;
         };
-        let Some(disconnect) = connectivity.disconnect_token() else {
+        let Some(disconnect) = connectivity.disconnect_token().filter(|_| slot.shortage.is_none()) else {
             server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
-            debug!(%peer, "rejected a connection: no leader is known");
-            reject_without_leader(stream, tls_port.as_ref(), slot);
+            let error = match slot.shortage {
+                Some(_) => MAX_CLIENTS_ERROR.to_owned(),
+                None => format!("{ERROR_CODE} {NO_LEADER_MESSAGE}"),
+            };
+            debug!(%peer, error, "rejected a connection");
+            reject(stream, &error, tls_port.clone(), slot);
             continue;
         };
         if let Transport::Tcp(tcp) = &stream {
@@ -252,23 +246,25 @@ pub(crate) async fn serve(
 
 /// Replies with an error and closes the connection. On a port with TLS, the handshake comes first, because the client
 /// would otherwise report a TLS error. The connection keeps its slot meanwhile, which bounds the number of handshakes.
-fn reject_without_leader(stream: Transport, tls_port: Option<&TlsPort>, slot: Arc<ConnectionSlot>) {
-    let reply = format!("-{ERROR_CODE} {NO_LEADER_MESSAGE}\r\n");
-    match (tls_port.cloned(), stream) {
-        (Some(port), Transport::Tcp(tcp)) => {
-            let send = async move {
-                let mut socket = port.handshake(tcp).await?;
-                socket.write_all(reply.as_bytes()).await?;
-                socket.shutdown().await?;
-                // Drain the client's input. Otherwise it would get a TCP reset instead of the reply.
-                tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
-            };
-            runtime::spawn(async move {
-                let _sent = slot.close_token.run_until_cancelled(timeout(REJECTION_TIMEOUT, Box::pin(send))).await;
-            });
-        }
-        (_, stream) => _ = stream.try_write(reply.as_bytes()),
-    }
+fn reject(stream: Transport, error: &str, tls_port: Option<TlsPort>, slot: Arc<ConnectionSlot>) {
+    let reply = format!("-{error}\r\n");
+    let Transport::Tcp(tcp) = stream else {
+        let _sent = stream.try_write(reply.as_bytes());
+        return;
+    };
+    let send = async move {
+        let mut socket = match tls_port {
+            Some(port) => port.handshake(tcp).await?,
+            None => Socket::Plain(tcp),
+        };
+        socket.write_all(reply.as_bytes()).await?;
+        socket.shutdown().await?;
+        // Drain the client's input. Otherwise it would get a TCP reset instead of the reply.
+        tokio::io::copy(&mut socket, &mut tokio::io::sink()).await
+    };
+    runtime::spawn(async move {
+        let _sent = slot.close_token.run_until_cancelled(timeout(REJECTION_TIMEOUT, Box::pin(send))).await;
+    });
 }
 
 async fn wait_until_drained(server: &RedisServer) {

@@ -13,8 +13,8 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
 use tonic_health::server::{HealthReporter, HealthService};
 
-use super::FrontendError;
 use super::grpc_health::HealthHandler;
+use super::{FrontendError, overflow};
 use crate::accept::silence::PING_INTERVAL;
 use crate::accept::{call_limits, call_timeout, gzip, request_throttle};
 use crate::calls::{CallHandler, NodeHealth};
@@ -62,6 +62,7 @@ pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
     let routes = gzip::with_decompression(routes.into_axum_router());
     let routes = request_throttle::with_throttling(routes, calls);
     let routes = call_timeout::with_timeout(routes, calls.options().call_max + CALL_TIMEOUT_MARGIN);
+    let routes = overflow::with_grpc_rejections(routes);
     Server::builder()
         .max_concurrent_streams(call_limits::CALLS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)

@@ -17,6 +17,7 @@ use leasehold_consensus::runtime;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use super::overflow;
 use crate::accept::connections::{Acceptor, Connection, Peer};
 use crate::accept::request_throttle;
 use crate::accept::silence::PING_INTERVAL;
@@ -28,7 +29,7 @@ const READ_BUFFER_BYTES_MAX: usize = 32 * 1024;
 
 /// Serves until `stop` is canceled, and then waits for in-flight requests to complete.
 pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, calls: Arc<CallHandler>, stop: CancellationToken) {
-    let routes = request_throttle::with_throttling(routes, &calls).with_state(());
+    let routes = overflow::with_http_rejections(request_throttle::with_throttling(routes, &calls)).with_state(());
     let open_connections = watch::Sender::new(());
     while let Some((connection, address)) = stop.run_until_cancelled(acceptor.accept()).await {
         let peer = connection.peer(address);
@@ -45,6 +46,7 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, sh
     let stop = shutdown.stop.child_token();
     let (tracker, routes) = (connection.request_tracker(), TowerToHyperService::new(routes));
     let service_tracker = Arc::clone(&tracker);
+    let is_overflow = peer.shortage().is_some();
     let service = service_fn(move |mut request: Request<Incoming>| {
         let tracker = Arc::clone(&service_tracker);
         tracker.record_request();
@@ -56,7 +58,7 @@ async fn serve_connection(connection: Connection, peer: Peer, routes: Router, sh
             // An upgraded request is tracked as still in flight. Otherwise, the bytes that follow would be counted as
             // the headers of the next request.
             if response.status() != StatusCode::SWITCHING_PROTOCOLS {
-                tracker.record_response(response.status().is_client_error());
+                tracker.record_response(is_overflow || response.status().is_client_error());
             }
         })
     });

@@ -10,6 +10,7 @@ mod grpc;
 mod grpc_health;
 mod http;
 mod origin;
+mod overflow;
 mod plaintext;
 
 use std::sync::Arc;

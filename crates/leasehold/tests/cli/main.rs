@@ -43,6 +43,8 @@ mod redis;
 mod redis_copy;
 mod redis_move;
 mod released;
+#[cfg(target_os = "linux")]
+mod resource_shortages;
 mod rollout;
 mod serve;
 mod settings;

@@ -170,6 +170,10 @@ pub struct Progress {
     pub step_down_delay_ms: u32,
     #[prost(bool, tag = "16")]
     pub lacks_memory: bool,
+    #[prost(string, optional, tag = "17")]
+    pub write_error: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "18")]
+    pub lacks_only_client_descriptors: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EchoRequest {

@@ -1,35 +1,46 @@
 //! Reads the samples for [`super::stalls`], logs the stalls that last, and reports them to peers.
 
 use std::collections::BTreeSet;
-use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use leasehold_platform::descriptors::Supply;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 
 use super::stalls::{Sample, StallTimers, Stalls};
-use crate::leader::health::{CPU_REMEDY, DESCRIPTORS_REMEDY, DISK_REMEDY, LINK_REMEDY, SPACE_REMEDY};
+use crate::leader::health::{CPU_REMEDY, DESCRIPTORS_REMEDY, DISK_REMEDY, LINK_REMEDY, SPACE_REMEDY, WRITE_REMEDY};
 use crate::leader::leadership::Leadership;
 use crate::raft::membership;
 use crate::raft::progress::Progress;
 use crate::storage::log::LogStore;
 use crate::types::{RaftId, Role};
 
+/// Whether the node could create the files that it will need next.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Writability {
+    #[default]
+    Writable,
+    /// The disk has no room for another log segment and snapshot.
+    Full,
+    /// The disk has room, but a test file failed with this error.
+    Failed(String),
+}
+
 /// Holds only measurements. Any task may add to them or read them.
 pub(crate) struct StallMonitor {
     pub(crate) leadership: Arc<Leadership>,
     pub(super) log: LogStore,
     timers: Mutex<StallTimers>,
-    lacks_disk_space: AtomicBool,
+    writability: Mutex<Writability>,
     pub(crate) is_stopping: AtomicBool,
 }
 
 impl StallMonitor {
     pub(crate) fn new(leadership: Arc<Leadership>, log: LogStore) -> Arc<Self> {
-        let (timers, lacks_disk_space, is_stopping) = Default::default();
-        Arc::new(Self { leadership, log, timers, lacks_disk_space, is_stopping })
+        let (timers, writability, is_stopping) = Default::default();
+        Arc::new(Self { leadership, log, timers, writability, is_stopping })
     }
 
     /// Records progress in the transfer or installation of a snapshot.
@@ -37,11 +48,14 @@ impl StallMonitor {
         self.timers.lock().appends.sample(None);
     }
 
-    pub(crate) fn record_disk_space(&self, is_full: bool) {
-        match (self.lacks_disk_space.swap(is_full, Ordering::Relaxed), is_full) {
-            (false, true) => tracing::warn!("the disk is almost full: {SPACE_REMEDY}"),
-            (true, false) => tracing::info!("the disk has enough space again"),
-            _ => {}
+    pub(crate) fn record_writability(&self, writability: &Writability) {
+        if std::mem::replace(&mut *self.writability.lock(), writability.clone()) == *writability {
+            return;
+        }
+        match writability {
+            Writability::Writable => tracing::info!("the disk can take new files again"),
+            Writability::Full => tracing::warn!("the disk is almost full: {SPACE_REMEDY}"),
+            Writability::Failed(error) => tracing::warn!(%error, "this node cannot write new files: {WRITE_REMEDY}"),
         }
     }
 
@@ -80,7 +94,7 @@ impl StallMonitor {
             applied_index,
             running_sync: syncs.is_syncing.then_some(syncs.completed_count),
             forwarded_index,
-            lacks_descriptors: std::io::stderr().as_fd().try_clone_to_owned().is_err(),
+            descriptors: Supply::after_next_connection(),
             election_max: leadership.election_max,
             limits: leadership.limits(),
         }
@@ -104,6 +118,7 @@ impl StallMonitor {
         let applied_index = syncs.stored_index.min(leadership.published.applied_index());
         let (catch_up_index, limits) = (leadership.catch_up_index().unwrap_or(0), leadership.limits());
         let is_backing_off = leadership.network.stance.get().is_backing_off;
+        let writability = self.writability.lock().clone();
         let timers = self.timers.lock();
         Progress {
             applied_index,
@@ -116,9 +131,11 @@ impl StallMonitor {
             leader_stall: timers.leader_stall,
             reachable_peers: timers.reachable_peers(limits),
             is_backing_off,
-            lacks_disk_space: self.lacks_disk_space.load(Ordering::Relaxed),
+            lacks_disk_space: writability == Writability::Full,
+            write_error: if let Writability::Failed(error) = writability { Some(error) } else { None },
             lacks_cpu: timers.lacks_cpu,
             lacks_descriptors: timers.descriptors.stall >= limits.descriptor_shortage(),
+            rejects_clients: !timers.rejects_clients_for.is_zero(),
             lacks_memory: leadership.network.memory_status.is_full(),
             is_stopping: self.is_stopping.load(Ordering::Relaxed),
         }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use leasehold_platform::descriptors::Supply;
+
 use super::limits::{Limits, SAMPLE_INTERVAL};
 use crate::raft::stance::StuckReason;
 use crate::types::{LogId, RaftId, Vote};
@@ -41,7 +43,8 @@ pub(super) struct Sample {
     pub(super) running_sync: Option<u64>,
     /// Grows with the leader's responses to forwarded commands.
     pub(super) forwarded_index: u64,
-    pub(super) lacks_descriptors: bool,
+    /// The file descriptors that would remain after another connection.
+    pub(super) descriptors: Supply,
     pub(super) election_max: Duration,
     pub(super) limits: Limits,
 }
@@ -77,6 +80,9 @@ pub(super) struct StallTimers {
     pub(super) log: StallTimer,
     pub(super) appends: StallTimer,
     pub(super) descriptors: StallTimer,
+    /// How much longer the node counts as rejecting clients. Otherwise, each descriptor that is freed and taken again
+    /// would make it healthy for a moment.
+    pub(super) rejects_clients_for: Duration,
     pub(super) links: BTreeMap<RaftId, EchoState>,
     /// See [`Stalls::leader`].
     pub(super) leader_stall: Duration,
@@ -96,7 +102,12 @@ impl StallTimers {
         let silence = sample.leader_contact_age.map_or(Duration::MAX, |age| age.saturating_sub(lateness));
         let has_heartbeats = silence <= limits.heartbeat_gap();
         self.lacks_cpu = self.pauses.sample(sample.now, sample.election_max);
-        self.descriptors.sample(sample.lacks_descriptors.then_some((0, 0)));
+        self.descriptors.sample((sample.descriptors == Supply::Exhausted).then_some((0, 0)));
+        self.rejects_clients_for = if sample.descriptors == Supply::Ample {
+            self.rejects_clients_for.saturating_sub(SAMPLE_INTERVAL)
+        } else {
+            limits.descriptor_shortage()
+        };
         self.disk.sample(sample.running_sync.map(|number| (number, 0)));
         // A leader is responsible for all of its entries. A follower cannot apply a committed entry until the leader
         // has confirmed that their logs match. That wait is the leader's stall, and must not count against the

@@ -6,14 +6,16 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use crate::leader::assessment::{Problem, Voters};
+use crate::leader::assessment::{Assessment, Problem, Voters};
 use crate::types::{NodeNumber, RaftId, format_node_numbers, format_nodes};
 
+pub(crate) const CLIENTS_REMEDY: &str = "raise LimitNOFILE or ulimit -n, or find the client that leaks connections";
 pub(crate) const CPU_REMEDY: &str = "check its CPU limit, the load and swapping";
 pub(crate) const DESCRIPTORS_REMEDY: &str = "raise LimitNOFILE or ulimit -n";
 pub(crate) const DISK_REMEDY: &str = "check `dmesg` and `iostat -x 1`, or stop the node";
 pub(crate) const LINK_REMEDY: &str = "check the firewall, the routes and the MTU for the peer port";
 pub(crate) const SPACE_REMEDY: &str = "enlarge the file system, or delete files outside the data directory";
+pub(crate) const WRITE_REMEDY: &str = "check `df -i`, quotas, the mount and the permissions of the data directory";
 
 /// One node's view of all voters.
 #[derive(Debug)]
@@ -114,18 +116,27 @@ impl ClusterHealth {
         let peers: Vec<_> =
             voters.unlinked_peers(id).filter(|peer| rank(*peer) < rank(id)).map(RaftId::number).collect();
         let problem = voter.problems.first().filter(|problem| **problem < Problem::Detached || peers.is_empty());
-        problem.map(|problem| describe(*problem, node)).or_else(|| (!peers.is_empty()).then(|| broken_links(&peers)))
+        problem
+            .map(|problem| describe(*problem, node, voter))
+            .or_else(|| (!peers.is_empty()).then(|| broken_links(&peers)))
     }
 }
 
-fn describe(problem: Problem, node: NodeNumber) -> String {
+fn describe(problem: Problem, node: NodeNumber, voter: &Assessment) -> String {
     match problem {
         Problem::Stopping => format!("node {node} is stopping (start it again once it has exited)"),
         Problem::Approved => format!("node {node} is about to stop (an approval by `can-stop` lasts for 15 s)"),
         Problem::HungDisk => format!("the disk of node {node} does not complete writes ({DISK_REMEDY})"),
         Problem::SlowDisk => format!("the disk of node {node} takes seconds per write ({DISK_REMEDY})"),
         Problem::FullDisk => format!("the disk of node {node} is full ({SPACE_REMEDY})"),
+        Problem::UnwritableDisk => {
+            let error = voter.report.as_ref().and_then(|report| report.write_error.as_deref()).unwrap_or_default();
+            format!("node {node} cannot write new files: {error} ({WRITE_REMEDY})")
+        }
         Problem::NoDescriptors => format!("node {node} is out of file descriptors ({DESCRIPTORS_REMEDY})"),
+        Problem::RejectsClients => {
+            format!("node {node} is out of file descriptors for new clients ({CLIENTS_REMEDY})")
+        }
         Problem::Starved => format!("node {node} keeps pausing ({CPU_REMEDY})"),
         Problem::Detached => format!("node {node} is not in contact with the leader (if that lasts, {LINK_REMEDY})"),
         Problem::Lagging | Problem::SlowApply => {

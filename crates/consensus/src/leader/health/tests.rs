@@ -23,6 +23,8 @@ enum Fault {
     OldBuild(u64),
     Starved(u64),
     NoDescriptors(u64),
+    RejectsClients(u64),
+    Unwritable(u64),
     NoMemory(u64),
     Stopping(u64),
 }
@@ -50,6 +52,8 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
         | Starved(id)
         | Stopping(id)
         | NoMemory(id)
+        | RejectsClients(id)
+        | Unwritable(id)
         | NoDescriptors(id)) = *fault;
         let voter = evidence.get_mut(&RaftId(id)).unwrap();
         let report = voter.report.as_mut().unwrap();
@@ -66,6 +70,8 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
             Cut(_, to) => assert!(report.reachable_peers.remove(&RaftId(to))),
             Starved(_) => report.lacks_cpu = true,
             NoDescriptors(_) => report.lacks_descriptors = true,
+            RejectsClients(_) => report.rejects_clients = true,
+            Unwritable(_) => report.write_error = Some("quota".to_owned()),
             NoMemory(_) => assert!(out_of_memory.insert(id)),
             Stopping(_) => report.is_stopping = true,
             OldBuild(_) => voter.report = None,
@@ -100,6 +106,15 @@ fn tolerance_stops_and_problems_follow_from_disks_indexes_and_links() {
         (3, &[Starved(2)], Some(0), &[2], "node 2 keeps pausing"),
         (3, &[Starved(1), Starved(2)], Some(0), &[1, 2], "node 1 keeps pausing; node 2 keeps pausing"),
         (3, &[NoDescriptors(2)], Some(0), &[2], "node 2 is out of file descriptors"),
+        (3, &[RejectsClients(2)], Some(0), &[2], "node 2 is out of file descriptors for new clients"),
+        (3, &[Unwritable(2)], Some(0), &[2], "node 2 cannot write new files: quota"),
+        (
+            3,
+            &[Unwritable(2), Unwritable(3)],
+            Some(0),
+            &[],
+            "node 2 cannot write new files: quota; node 3 cannot write new files: quota",
+        ),
         (3, &[Stopping(2)], Some(0), &[2], "node 2 is stopping"),
         (3, &[Lagging(2)], Some(0), &[2], "node 2 is lagging"),
         (3, &[Lagging(2), Lagging(3)], Some(0), &[], "node 2 is lagging; node 3 is lagging"),

@@ -1,10 +1,10 @@
 //! The log's Linux-only calls. Detects whether a direct write with `RWF_DSYNC` is durable on its file system.
 
 use std::fs::File;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::path::Path;
 
-use rustix::fs::{Advice, FsWord, OFlags, fadvise, statfs};
+use rustix::fs::{Advice, FallocateFlags, FsWord, OFlags, fadvise, fallocate, statfs};
 use rustix::io::{Errno, ReadWriteFlags, pwritev2};
 
 pub(super) const DIRECT_IO_FLAG: OFlags = OFlags::DIRECT;
@@ -47,6 +47,14 @@ pub(super) fn write_dsync(file: &File, bytes: &[IoSlice<'_>], offset: u64) -> Re
 /// Best effort: a file system that ignores the advice keeps serving the cached pages.
 pub(super) fn evict_cached_pages(file: &File) {
     let _ = fadvise(file, 0, None, Advice::DontNeed);
+}
+
+/// Allocates space without writing it. Does nothing on a file system that cannot do that.
+pub(crate) fn allocate(file: &File, bytes: u64) -> io::Result<()> {
+    match fallocate(file, FallocateFlags::empty(), 0, bytes) {
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL | Errno::INTR) => Ok(()),
+        allocated => Ok(allocated?),
+    }
 }
 
 fn dsync_fs_name(kind: FsWord) -> Option<&'static str> {

@@ -4,7 +4,7 @@
 //! `O_DSYNC` and `fsync` do not.
 
 use std::fs::File;
-use std::io::IoSlice;
+use std::io::{self, IoSlice};
 use std::path::Path;
 
 use rustix::fs::OFlags;
@@ -23,3 +23,9 @@ pub(super) fn write_dsync(_: &File, _: &[IoSlice<'_>], _: u64) -> Result<usize, 
 
 /// Does nothing: macOS has no `posix_fadvise`.
 pub(super) fn evict_cached_pages(_: &File) {}
+
+/// Does nothing: macOS has no `fallocate`.
+#[expect(clippy::unnecessary_wraps, reason = "the Linux version can fail")]
+pub(crate) fn allocate(_: &File, _: u64) -> io::Result<()> {
+    Ok(())
+}

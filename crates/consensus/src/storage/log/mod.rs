@@ -35,6 +35,7 @@ pub(crate) use crash_tests::SmallSegmentBackend;
 use durability_marker::MarkerFile;
 pub use durability_marker::MarkerStorage;
 pub(crate) use durability_marker::open as open_marker;
+pub(crate) use file_system::allocate;
 pub use flusher::SyncCompletion;
 use flusher::{Flusher, SyncStatus, SyncWaiter};
 use leasehold_failpoints::failpoint;

@@ -165,6 +165,11 @@ impl IntoResponse for HttpError {
     }
 }
 
+/// Builds the response for a request that fails before routing.
+pub(crate) fn call_error_response(error: CallError) -> Response {
+    HttpError::Call(error).into_response()
+}
+
 /// Builds a 403 response for a request that is rejected before routing. The body is JSON under `/v1/`, and plain text
 /// elsewhere.
 pub(crate) fn forbidden_response(path: &str, reason: &'static str, message: &str) -> Response {

@@ -29,7 +29,7 @@ use serde::Serialize;
 
 pub(super) use self::client::HttpClient;
 use self::error::HttpError;
-pub(crate) use self::error::forbidden_response;
+pub(crate) use self::error::{call_error_response, forbidden_response};
 use self::event_cache::EventCache;
 use self::fields::JsonFields;
 use self::long_lived::LongRequestLimiter;

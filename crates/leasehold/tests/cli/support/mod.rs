@@ -259,6 +259,11 @@ impl Cluster {
         run(&mut self.command(arguments))
     }
 
+    /// Ids start at 1.
+    pub(crate) fn node(&self, id: usize) -> &LocalNode {
+        &self.nodes[id - 1]
+    }
+
     /// Signals one node. Ids start at 1.
     pub(crate) fn signal_node(&self, id: usize, signal: Signal) {
         self.nodes[id - 1].signal(signal);

@@ -81,7 +81,7 @@ fn run(script: Script<'_>) -> (Option<u128>, bool) {
             applied_index: stored_index,
             running_sync: (has(Stores) || has(TestsDisk)).then_some(0),
             forwarded_index: if has(Forwards) { now.as_millis() as u64 } else { 0 },
-            lacks_descriptors: false,
+            descriptors: leasehold_platform::descriptors::Supply::Ample,
             election_max: ms(400),
             limits,
         };

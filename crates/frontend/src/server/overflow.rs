@@ -1,0 +1,53 @@
+//! Serves the connections for which a listener has no room ([`crate::accept::slots`]). Monitoring works on them, and
+//! every other request fails with the reason. That includes `/readyz`, so load balancers send new clients elsewhere.
+
+use axum::Router;
+use axum::extract::{ConnectInfo, Request};
+use axum::http::header::CONNECTION;
+use axum::http::{HeaderValue, Version};
+use axum::middleware::{Next, from_fn};
+use axum::response::Response;
+
+use crate::accept::call_limits::ConnectionInfo;
+use crate::accept::connections::Peer;
+use crate::accept::rejections::Shortage;
+use crate::error::status::to_status;
+use crate::http::v1::call_error_response;
+
+const MONITORING_PATHS: [&str; 3] = ["/livez", "/metrics", "/version"];
+const STATUS_PATHS: [&str; 2] = ["/leasehold.v1.ClusterService/Status", "/v1/cluster"];
+
+pub(super) fn with_grpc_rejections(routes: Router) -> Router {
+    routes.layer(from_fn(reject_grpc))
+}
+
+pub(super) fn with_http_rejections(routes: Router) -> Router {
+    routes.layer(from_fn(reject_http))
+}
+
+async fn reject_grpc(request: Request, next: Next) -> Response {
+    match request.extensions().get::<ConnectionInfo>().and_then(ConnectionInfo::shortage) {
+        Some(shortage) if !is_served(request.uri().path(), shortage) => to_status(&shortage.into()).into_http(),
+        _ => next.run(request).await,
+    }
+}
+
+async fn reject_http(request: Request, next: Next) -> Response {
+    let peer = request.extensions().get::<ConnectInfo<Peer>>();
+    let Some(shortage) = peer.and_then(|ConnectInfo(peer)| peer.shortage()) else { return next.run(request).await };
+    let is_http1 = request.version() <= Version::HTTP_11;
+    let mut response = if is_served(request.uri().path(), shortage) {
+        next.run(request).await
+    } else {
+        call_error_response(shortage.into())
+    };
+    if is_http1 {
+        response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
+}
+
+/// The cluster status reports a lack of descriptors, but not a full port. It must not pass for a healthy node's.
+fn is_served(path: &str, shortage: Shortage) -> bool {
+    MONITORING_PATHS.contains(&path) || shortage == Shortage::Descriptors && STATUS_PATHS.contains(&path)
+}
