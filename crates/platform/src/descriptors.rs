@@ -2,7 +2,7 @@
 //! connect to its peers.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd};
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
@@ -34,29 +34,33 @@ pub enum Supply {
 }
 
 impl Supply {
-    /// Measures the supply. A new descriptor gets the lowest free number, so opening one indicates how many are in use.
+    /// Measures the supply for the next descriptor.
     #[must_use]
     pub fn now() -> Self {
+        Self::for_next(1)
+    }
+
+    /// Measures the supply for the next `count` descriptors. A new descriptor gets the lowest free number, so opening
+    /// one indicates how many are in use.
+    #[must_use]
+    pub fn for_next(count: usize) -> Self {
         // The nodes of a simulation share their process with other runs.
         if simulation::is_running() {
             return Self::Ample;
         }
-        let Ok(next) = open_descriptor() else { return Self::Exhausted };
-        let Some(limit) = getrlimit(Resource::Nofile).current else { return Self::Ample };
-        match limit.saturating_sub(u64::try_from(next.as_raw_fd()).unwrap_or_default()) {
-            free if free > reserve(limit) => Self::Ample,
-            free if free > reserve(limit) / 2 => Self::Reserve,
-            _ => Self::Critical,
+        let limit = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let mut opened = Vec::with_capacity(count);
+        while opened.len() < count {
+            let Ok(next) = io::stderr().as_fd().try_clone_to_owned() else {
+                return if opened.is_empty() { Self::Exhausted } else { Self::Critical };
+            };
+            match limit.saturating_sub(u64::try_from(next.as_raw_fd()).unwrap_or_default()) {
+                free if free > reserve(limit) => opened.push(next),
+                free if free > reserve(limit) / 2 => return Self::Reserve,
+                _ => return Self::Critical,
+            }
         }
-    }
-
-    /// Returns what a listener would measure after it has accepted another connection.
-    #[must_use]
-    pub fn after_next_connection() -> Self {
-        match open_descriptor() {
-            Ok(_connection) => Self::now().min(Self::Critical),
-            Err(_) => Self::now(),
-        }
+        Self::Ample
     }
 }
 
@@ -70,8 +74,4 @@ pub fn loan_per_listener() -> usize {
 
 fn reserve(limit: u64) -> u64 {
     RESERVED_FDS.min(limit / 4)
-}
-
-fn open_descriptor() -> io::Result<OwnedFd> {
-    io::stderr().as_fd().try_clone_to_owned()
 }

@@ -85,7 +85,10 @@ impl StopCheck {
                 return Ok((Verdict::NeededForQuorum, format!("node {node} cannot stop yet: {cause}")));
             }
             Err(QueueError::Unavailable(reason)) if !self.may_skip_queue(&status, self.options.clock.now()) => {
-                let reason = format!("unavailable: cannot check whether other nodes are about to stop: {reason}");
+                let causes =
+                    [reason.as_str()].into_iter().chain(status.nodes.iter().filter_map(super::reported_problem));
+                let causes = causes.collect::<Vec<_>>().join("; ");
+                let reason = format!("unavailable: cannot check whether other nodes are about to stop: {causes}");
                 return Ok((Verdict::Unavailable, reason));
             }
             Err(QueueError::Unavailable(reason) | QueueError::Rejected(reason)) => {

@@ -15,7 +15,9 @@ use crate::error::status::to_status;
 use crate::http::v1::call_error_response;
 
 const MONITORING_PATHS: [&str; 3] = ["/livez", "/metrics", "/version"];
-const STATUS_PATHS: [&str; 2] = ["/leasehold.v1.ClusterService/Status", "/v1/cluster"];
+/// The calls of `cluster health` and `cluster status`.
+const STATUS_PATHS: [&str; 3] =
+    ["/leasehold.v1.ClusterService/Status", "/leasehold.v1.ClusterService/ListRedisMoves", "/v1/cluster"];
 
 pub(super) fn with_grpc_rejections(routes: Router) -> Router {
     routes.layer(from_fn(reject_grpc))

@@ -71,7 +71,7 @@ fn node_without_descriptors_for_clients_can_be_monitored_and_names_the_cause() {
         let connect = |address| TcpStream::connect(address).unwrap();
         let silent: Vec<_> = [http, &cluster.endpoints].into_iter().cycle().take(100).map(connect).collect();
 
-        wait_for_health(&cluster, 75, "node 1 is out of file descriptors for new clients");
+        wait_for_health(&cluster, 75, "degraded: node 1 is out of file descriptors for new clients");
         assert!(http_get(http, "/livez").starts_with("HTTP/1.1 200"));
         assert!(http_get(http, "/metrics").contains("{problem=\"no_descriptors\"} 1"));
         for path in ["/readyz", "/v1/connect"] {

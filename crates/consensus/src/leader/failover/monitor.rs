@@ -17,6 +17,10 @@ use crate::raft::progress::Progress;
 use crate::storage::log::LogStore;
 use crate::types::{RaftId, Role};
 
+/// A node with room for fewer clients counts as rejecting them. Its connections to peers come and go, so a few
+/// descriptors are free now and then even if clients have used up all others.
+const CLIENT_DESCRIPTORS_MIN: usize = 8;
+
 /// Whether the node could create the files that it will need next.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) enum Writability {
@@ -94,7 +98,7 @@ impl StallMonitor {
             applied_index,
             running_sync: syncs.is_syncing.then_some(syncs.completed_count),
             forwarded_index,
-            descriptors: Supply::after_next_connection(),
+            descriptors: Supply::for_next(CLIENT_DESCRIPTORS_MIN),
             election_max: leadership.election_max,
             limits: leadership.limits(),
         }

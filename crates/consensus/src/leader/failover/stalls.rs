@@ -43,7 +43,7 @@ pub(super) struct Sample {
     pub(super) running_sync: Option<u64>,
     /// Grows with the leader's responses to forwarded commands.
     pub(super) forwarded_index: u64,
-    /// The file descriptors that would remain after another connection.
+    /// The supply of file descriptors for a few more clients.
     pub(super) descriptors: Supply,
     pub(super) election_max: Duration,
     pub(super) limits: Limits,
