@@ -124,6 +124,7 @@ impl Error {
 
 /// A cycle of requests that wait for each other.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Deadlock {
     /// The requests in the cycle, starting with the one that was rejected. Each is blocked by the next, which either
     /// holds the requested lock or is ahead in its queue. The last is blocked by the first.

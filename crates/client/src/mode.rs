@@ -114,6 +114,7 @@ impl<S: Into<String>> From<S> for LockSpec {
 
 /// A lock that was granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct GrantInfo {
     /// The name of the lock.
     pub name: String,
@@ -123,8 +124,7 @@ pub struct GrantInfo {
     pub token: Token,
 }
 
-/// The slots of an acquire's grants, by lock name. They are kept outside [`GrantInfo`], because a new field would break
-/// code that uses an exhaustive struct literal.
+/// The slots of an acquire's grants, by lock name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Slots(Box<[(String, u32)]>);
 

@@ -30,6 +30,7 @@ impl LockInfoExt for v1::LockInfo {
 
 /// Why a lock could not be acquired.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
 pub struct BusyInfo {
     /// The first lock that could not be acquired.
     pub name: String,
@@ -66,6 +67,7 @@ pub enum Acquisition {
 
 /// The locks that were granted.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Acquired {
     /// The name of the first lock.
     pub name: String,
@@ -119,6 +121,7 @@ pub enum Renewed {
 
 /// The outcome of a release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Released {
     /// Whether the release ended the grant. If not, the grant had already ended.
     pub released: bool,
@@ -128,6 +131,7 @@ pub struct Released {
 
 /// The outcome for one lock when several are released.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ReleasedLock {
     /// The name of the lock.
     pub name: String,
@@ -143,6 +147,7 @@ pub struct ReleasedLock {
 
 /// The outcome of closing a lease or session.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct LeaseClosed {
     /// Whether this call closed the lease or session. If not, it had already ended.
     pub closed: bool,

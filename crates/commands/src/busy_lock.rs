@@ -41,13 +41,15 @@ impl From<LockInfo> for BusyLock {
         let LockInfo { name, holders, waiter_count: waiters, delay_left_ms, reservations, .. } = lock;
         let delay_left = Duration::from_millis(delay_left_ms);
         let reservation = reservations.into_iter().min_by_key(|reservation| reservation.left_ms);
-        Self { held: BusyInfo { name, holders, waiters, by_self: false, delay_left }, reservation }
+        let mut held = BusyInfo::default();
+        (held.name, held.holders, held.waiters, held.delay_left) = (name, holders, waiters, delay_left);
+        Self { held, reservation }
     }
 }
 
 impl fmt::Display for BusyLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let BusyInfo { name, holders, waiters, by_self, delay_left } = &self.held;
+        let BusyInfo { name, holders, waiters, by_self, delay_left, .. } = &self.held;
         f.write_str(&sanitize(name))?;
         if let [Holder { owner, token, left_ms, .. }, others @ ..] = holders.as_slice() {
             write!(f, " is held by {} (token {token}, {} left)", sanitize(owner), format_duration_ms(*left_ms))?;

@@ -86,7 +86,7 @@ fn print_leader(args: &ObserveArgs, leader: Option<&Leader>) -> Result<bool, Fai
 }
 
 fn leader_json<'a>(name: &'a str, leader: &'a Leader) -> LeaderJson<'a> {
-    let Leader { token, owner, lease, metadata, value, version } = leader;
+    let Leader { token, owner, lease, metadata, value, version, .. } = leader;
     let (token, value) = (token.to_string(), value.as_slice().into());
     LeaderJson { name, token, owner, lease: lease.as_str(), metadata, version: *version, value }
 }

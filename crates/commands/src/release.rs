@@ -44,7 +44,7 @@ struct ReleasedLockJson<'a> {
 
 impl<'a> From<&'a ReleasedLock> for ReleasedLockJson<'a> {
     fn from(lock: &'a ReleasedLock) -> Self {
-        let ReleasedLock { name, token, released, reason, still_held } = lock;
+        let ReleasedLock { name, token, released, reason, still_held, .. } = lock;
         let reason = reason.and_then(reason_name);
         Self { name, token: token.to_string(), released: *released, reason, still_held: *still_held }
     }
@@ -53,14 +53,7 @@ impl<'a> From<&'a ReleasedLock> for ReleasedLockJson<'a> {
 pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
     let locks = parse_lock_pairs(&args.locks)?;
     let client = connectivity::connect(&args.client).await?;
-    let results = match locks.as_slice() {
-        [(name, token)] => {
-            let response = client.release(name, *token).await?;
-            let (released, reason) = (response.released, response.reason);
-            vec![ReleasedLock { name: name.clone(), token: *token, released, reason, still_held: false }]
-        }
-        locks => client.release_all(locks, args.all_or_nothing).await?,
-    };
+    let results = client.release_all(&locks, args.all_or_nothing).await?;
     for lock in results.iter().filter(|lock| !lock.released) {
         let (name, token) = (sanitize(&lock.name), lock.token);
         print_notice(&match lock.still_held {

@@ -33,10 +33,10 @@ pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error
     loop {
         let request = ListAccessRequest { page_size: PAGE_SIZE, page_token: std::mem::take(&mut all.next_page_token) };
         let call = |channel| async { AccessServiceClient::new(channel).list(request.clone()).await };
-        let page = call_with_failover(options, CallKind::Read, call).await?;
-        all.entries.extend(page.entries);
-        let unnamed = all.unnamed.or(page.unnamed);
-        all = ListAccessResponse { entries: all.entries, unnamed, ..page };
+        let mut page = call_with_failover(options, CallKind::Read, call).await?;
+        all.entries.append(&mut page.entries);
+        (page.entries, page.unnamed) = (all.entries, all.unnamed.or(page.unnamed));
+        all = page;
         if all.next_page_token.is_empty() {
             return Ok(all);
         }

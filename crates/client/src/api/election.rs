@@ -39,6 +39,7 @@ pub struct Election {
 
 /// The leader of an election, as seen by other clients.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Leader {
     /// The leader's fencing token. It is greater than that of every previous leader.
     pub token: Token,

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use leasehold_proto::v1::{self, EventType, LossReason, WatchEvent, answer::Answer, operation::Operation};
 
 use super::events::Responder;
+use super::response::response;
 use super::state::{Claim, NAMESPACE, State};
 use super::validate::validate;
 
@@ -32,7 +33,7 @@ impl State {
             Operation::GetSession(request) => {
                 let session = self.session_info(&request.session);
                 let reason = if session.is_some() { 0 } else { self.lease_end_reason(&request.session) };
-                Answer::GetSession(v1::GetSessionResponse { session, reason, revision: self.log.revision() })
+                Answer::GetSession(response!(v1::GetSessionResponse { session, reason, revision: self.log.revision() }))
             }
             Operation::ListSessions(_) => {
                 let sessions = self.leases.keys().filter_map(|id| self.session_info(id)).collect();
@@ -88,7 +89,7 @@ impl State {
         let (id, owner) = (request.session.clone(), request.owner.clone());
         if !self.leases.contains_key(&id) {
             self.open_lease(id.clone(), request.ttl_ms, Some(request));
-            self.publish(EventType::SessionOpened, WatchEvent { lease: id.clone(), owner, ..Default::default() });
+            self.publish(EventType::SessionOpened, response!(WatchEvent { lease: id.clone(), owner }));
         }
         v1::OpenSessionResponse { ttl_ms: self.lease_left_ms(&id) }
     }
@@ -103,7 +104,7 @@ impl State {
         }
         let version = version + 1;
         (grant.holder.version, grant.holder.value) = (version, value.clone());
-        let event = WatchEvent { version, value, ..grant.to_event() };
+        let event = response!(WatchEvent { version, value, ..grant.to_event() });
         self.publish(EventType::ValueSet, event);
         v1::SetValueResponse { set: true, version, ..Default::default() }
     }
@@ -112,13 +113,19 @@ impl State {
         let holder = self.find_grant(&request.name, request.token).map(|grant| &grant.holder);
         let (mode, left_ms) = holder.map_or((0, 0), |holder| (holder.mode, self.lease_left_ms(&holder.lease)));
         let loss = self.last_loss(|event| event.token == request.token);
-        v1::CheckTokenResponse { current: holder.is_some(), mode, left_ms, loss, revision: self.log.revision() }
+        response!(v1::CheckTokenResponse {
+            current: holder.is_some(),
+            mode,
+            left_ms,
+            loss,
+            revision: self.log.revision()
+        })
     }
 
     fn last_loss(&self, is_match: impl Fn(&WatchEvent) -> bool) -> Option<v1::Loss> {
         let event = self.log.find_last(|event| event.token != 0 && event.reason != 0 && is_match(event))?;
         let WatchEvent { token, reason, note, at_ms, .. } = event.clone();
-        Some(v1::Loss { token, reason, note, ago_ms: self.now_ms - at_ms })
+        Some(response!(v1::Loss { token, reason, note, ago_ms: self.now_ms - at_ms }))
     }
 
     fn grant_end_reason(&self, token: u64) -> i32 {
@@ -131,28 +138,42 @@ impl State {
 
     pub(super) fn lock_info(&self, name: &str) -> v1::LockInfo {
         let is_of_lock = |claim: &&Claim| claim.name == name;
-        let to_holder = |Claim { holder, since_ms, .. }: &Claim| v1::Holder {
-            held_ms: self.now_ms - since_ms,
-            left_ms: self.lease_left_ms(&holder.lease),
-            ..holder.clone()
+        let to_holder = |Claim { holder, since_ms, .. }: &Claim| {
+            response!(v1::Holder {
+                held_ms: self.now_ms - since_ms,
+                left_ms: self.lease_left_ms(&holder.lease),
+                ..holder.clone()
+            })
         };
         let to_reservation = |claim: &Claim| {
             let v1::Holder { token, owner, mode, permits, limit, slot, .. } = claim.holder.clone();
             let left_ms = claim.min_hold_end_ms() - self.now_ms;
-            v1::Reservation { token, owner, mode, permits, limit, slot, left_ms }
+            response!(v1::Reservation { token, owner, mode, permits, limit, slot, left_ms })
         };
         let to_waiter = |((claim, deadline_ms), position): ((&Claim, u64), u32)| {
             let v1::Holder { owner, mode, lease, actor, metadata, permits, limit, .. } = claim.holder.clone();
             let (waited_ms, left_ms) = (self.now_ms - claim.since_ms, deadline_ms - self.now_ms);
             let converts = claim.replaces;
-            v1::Waiter { position, owner, mode, waited_ms, left_ms, lease, actor, metadata, converts, permits, limit }
+            response!(v1::Waiter {
+                position,
+                owner,
+                mode,
+                waited_ms,
+                left_ms,
+                lease,
+                actor,
+                metadata,
+                converts,
+                permits,
+                limit
+            })
         };
         let queued =
             self.queue.iter().filter_map(|wait| Some((wait.claims.iter().find(is_of_lock)?, wait.deadline_ms)));
         let waiters: Vec<_> = queued.zip(1..).map(to_waiter).collect();
         let holders: Vec<_> = self.grants.iter().filter(is_of_lock).map(to_holder).collect();
         let loss = self.last_loss(|event| event.name == name);
-        v1::LockInfo {
+        response!(v1::LockInfo {
             namespace: NAMESPACE.to_owned(),
             name: name.to_owned(),
             holder_count: holders.len() as u32,
@@ -165,7 +186,7 @@ impl State {
             last_lost_token: loss.as_ref().map_or(0, |loss| loss.token),
             loss,
             revision: self.log.revision(),
-        }
+        })
     }
 
     fn list(&self, request: &v1::ListRequest) -> v1::ListResponse {
@@ -186,7 +207,7 @@ impl State {
         let lease = self.leases.get(id)?;
         let v1::OpenSessionRequest { namespace, session, owner, metadata, .. } = lease.session.clone()?;
         let grants: Vec<_> = self.grants.iter().filter(|grant| grant.holder.lease == id).map(Claim::to_grant).collect();
-        Some(v1::SessionInfo {
+        Some(response!(v1::SessionInfo {
             session,
             namespace,
             owner,
@@ -196,8 +217,7 @@ impl State {
             open_ms: self.now_ms - lease.opened_at_ms,
             grant_count: grants.len() as u32,
             grants,
-            wait_count: self.queue.iter().filter(|request| request.first().holder.lease == id).count() as u32,
-            ..Default::default()
-        })
+            wait_count: self.queue.iter().filter(|request| request.first().holder.lease == id).count() as u32
+        }))
     }
 }

@@ -6,6 +6,7 @@
 mod calls;
 mod events;
 mod queue;
+mod response;
 mod state;
 mod validate;
 

@@ -5,6 +5,7 @@ use leasehold_proto::v1::{self, EventType, LossReason, WatchEvent, answer::Answe
 use tonic::Code;
 
 use super::events::{Responder, rejection};
+use super::response::response;
 use super::state::{Claim, State};
 use super::validate::invalid;
 
@@ -82,7 +83,7 @@ impl State {
         let ended: Vec<_> = self.queue.extract_if(.., |request| is_match(request)).collect();
         for request in &ended {
             for claim in &request.claims {
-                self.publish(EventType::WaitEnded, WatchEvent { reason: reason.into(), ..claim.to_event() });
+                self.publish(EventType::WaitEnded, response!(WatchEvent { reason: reason.into(), ..claim.to_event() }));
             }
             respond(&request.responder, AcquireResult::WaitEnded(v1::WaitEnded::default()));
         }
@@ -93,7 +94,7 @@ impl State {
         let (holder, lock_delay_ms) = self.holder_and_lock_delay(acquire)?;
         let to_claim = |lock: &v1::LockRequest| {
             let v1::LockRequest { name, mode, permits, limit } = lock.clone();
-            let holder = v1::Holder { token: 0, mode, permits, limit, ..holder.clone() };
+            let holder = response!(v1::Holder { token: 0, mode, permits, limit, ..holder.clone() });
             let (request_id, replaces) = (acquire.request_id, acquire.replaces);
             let claim = Claim { name, holder, request_id, replaces, lock_delay_ms, since_ms: self.now_ms };
             let has_other_limit = |other: &Claim| other.holder.limit != 0 && other.holder.limit != limit;
@@ -125,7 +126,7 @@ impl State {
                 owner.clone_from(&session.owner);
             }
         }
-        let holder = v1::Holder { owner, lease, metadata, actor, value, min_hold_ms, ..Default::default() };
+        let holder = response!(v1::Holder { owner, lease, metadata, actor, value, min_hold_ms });
         Ok((holder, acquire.lock_delay_ms))
     }
 
@@ -208,5 +209,5 @@ fn respond(responder: &Responder, result: AcquireResult) {
 
 fn deadlock_step(claim: &Claim) -> v1::DeadlockStep {
     let v1::Holder { lease: session, actor, owner, .. } = claim.holder.clone();
-    v1::DeadlockStep { session, actor, owner, name: claim.name.clone() }
+    response!(v1::DeadlockStep { session, actor, owner, name: claim.name.clone() })
 }

@@ -7,6 +7,7 @@ use leasehold_proto::v1::{self, EventType, LossReason, WatchEvent};
 
 use super::events::EventLog;
 use super::queue::Request;
+use super::response::response;
 use crate::clock::Moment;
 use crate::mode::LockMode;
 
@@ -64,7 +65,7 @@ impl Claim {
 
     pub(super) fn to_event(&self) -> WatchEvent {
         let v1::Holder { mode, token, permits, limit, lease, owner, .. } = self.holder.clone();
-        WatchEvent { name: self.name.clone(), mode, token, permits, limit, lease, owner, ..Default::default() }
+        response!(WatchEvent { name: self.name.clone(), mode, token, permits, limit, lease, owner })
     }
 }
 
@@ -107,7 +108,7 @@ impl State {
 
     pub(super) fn publish(&mut self, kind: EventType, event: WatchEvent) {
         let namespace = NAMESPACE.to_owned();
-        self.log.publish(WatchEvent { r#type: kind.into(), at_ms: self.now_ms, namespace, ..event });
+        self.log.publish(response!(WatchEvent { r#type: kind.into(), at_ms: self.now_ms, namespace, ..event }));
     }
 
     /// Returns the grants and reservations of a lock.
@@ -124,14 +125,14 @@ impl State {
         }
         if grant.replaces != 0 {
             self.grants.retain(|old| old.holder.token != grant.replaces);
-            self.publish(EventType::Converted, WatchEvent { replaced: grant.replaces, ..grant.to_event() });
+            self.publish(EventType::Converted, response!(WatchEvent { replaced: grant.replaces, ..grant.to_event() }));
         }
         self.publish(EventType::Granted, grant.to_event());
         self.grants.push(grant);
     }
 
     pub(super) fn grant_to_other_owner(&mut self, name: &str) {
-        let holder = v1::Holder { owner: "other".to_owned(), mode: v1::Mode::Exclusive.into(), ..Default::default() };
+        let holder = response!(v1::Holder { owner: "other".to_owned(), mode: v1::Mode::Exclusive.into() });
         self.add_grant(Claim { name: name.to_owned(), holder, ..Claim::default() });
     }
 
@@ -154,7 +155,8 @@ impl State {
             let is_early = grant.holder.min_hold_ms > 0 && grant.min_hold_end_ms() >= self.now_ms;
             let is_reserved = is_early && !matches!(reason, LossReason::Forced | LossReason::Cancelled);
             let reserved_ms = if is_reserved { grant.min_hold_end_ms() - self.now_ms + 1 } else { 0 };
-            let event = WatchEvent { reason: reason.into(), note: note.to_owned(), reserved_ms, ..grant.to_event() };
+            let event =
+                response!(WatchEvent { reason: reason.into(), note: note.to_owned(), reserved_ms, ..grant.to_event() });
             self.publish(kind, event);
             self.end_waits(|request| request.first().replaces == grant.holder.token, reason);
             if grant.lock_delay_ms > 0 && matches!(reason, LossReason::Expired | LossReason::Forced) {
@@ -184,7 +186,7 @@ impl State {
         self.end_waits(|request| request.first().holder.lease == id, reason);
         let grants_ended = self.end_grants(|grant| grant.holder.lease == id, reason, "").len() as u32;
         if let Some(v1::OpenSessionRequest { session: lease, owner, .. }) = lease.session {
-            let event = WatchEvent { lease, owner, reason: reason.into(), ..Default::default() };
+            let event = response!(WatchEvent { lease, owner, reason: reason.into() });
             self.publish(EventType::SessionLost, event);
         }
         v1::CloseLeaseResponse { closed: true, grants_ended }

@@ -93,6 +93,7 @@ pub struct Deadlock {
     #[prost(uint32, tag = "2")]
     pub more: u32,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeadlockStep {
     #[prost(string, tag = "1")]
@@ -325,6 +326,7 @@ pub struct CheckTokenRequest {
     #[prost(bool, tag = "4")]
     pub stale: bool,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckTokenResponse {
     #[prost(bool, tag = "1")]
@@ -345,6 +347,7 @@ pub struct GetSessionRequest {
     #[prost(bool, tag = "2")]
     pub stale: bool,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetSessionResponse {
     #[prost(message, optional, tag = "1")]
@@ -372,6 +375,7 @@ pub struct ListSessionsResponse {
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SessionInfo {
     #[prost(string, tag = "1")]
@@ -434,6 +438,7 @@ pub struct WatchResponse {
     #[prost(message, optional, tag = "3")]
     pub progress: ::core::option::Option<Revision>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchEvent {
     #[prost(message, optional, tag = "1")]
@@ -517,6 +522,7 @@ pub struct HistoryRequest {
     #[prost(uint32, tag = "3")]
     pub limit: u32,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HistoryResponse {
     #[prost(message, repeated, tag = "1")]
@@ -534,6 +540,7 @@ pub struct HistoryResponse {
     #[prost(uint64, optional, tag = "7")]
     pub last_failed_try_unix_ms: ::core::option::Option<u64>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryEntry {
     #[prost(uint64, tag = "1")]
@@ -593,6 +600,7 @@ pub struct ListResponse {
     #[prost(bool, tag = "4")]
     pub all_namespaces: bool,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LockInfo {
     #[prost(string, tag = "1")]
@@ -620,6 +628,7 @@ pub struct LockInfo {
     #[prost(message, repeated, tag = "12")]
     pub reservations: ::prost::alloc::vec::Vec<Reservation>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Reservation {
     #[prost(uint64, tag = "1")]
@@ -637,6 +646,7 @@ pub struct Reservation {
     #[prost(uint64, tag = "7")]
     pub left_ms: u64,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Loss {
     #[prost(uint64, tag = "1")]
@@ -648,6 +658,7 @@ pub struct Loss {
     #[prost(uint64, tag = "4")]
     pub ago_ms: u64,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Holder {
     #[prost(uint64, tag = "1")]
@@ -681,6 +692,7 @@ pub struct Holder {
     #[prost(uint64, tag = "15")]
     pub min_hold_ms: u64,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Waiter {
     #[prost(uint32, tag = "1")]
@@ -2493,6 +2505,7 @@ pub mod init_request {
         }
     }
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitResponse {
     #[prost(string, tag = "1")]
@@ -2509,6 +2522,7 @@ pub struct TransferLeaderRequest {
     #[prost(uint64, tag = "1")]
     pub node: u64,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TransferLeaderResponse {
     #[prost(uint64, tag = "1")]
@@ -2535,11 +2549,13 @@ pub struct GetLimitsRequest {
     #[prost(bool, tag = "2")]
     pub stale: bool,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetLimitsResponse {
     #[prost(message, repeated, tag = "1")]
     pub limits: ::prost::alloc::vec::Vec<LimitInfo>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LimitInfo {
     #[prost(string, tag = "1")]
@@ -2575,11 +2591,13 @@ pub struct LimitChange {
     #[prost(uint64, optional, tag = "2")]
     pub value: ::core::option::Option<u64>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SetLimitsResponse {
     #[prost(message, repeated, tag = "1")]
     pub limits: ::prost::alloc::vec::Vec<LimitChanged>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LimitChanged {
     #[prost(uint64, tag = "1")]
@@ -2592,6 +2610,7 @@ pub struct RaiseLevelRequest {
     #[prost(uint32, tag = "1")]
     pub level: u32,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RaiseLevelResponse {
     #[prost(uint32, tag = "1")]
@@ -2608,6 +2627,7 @@ pub struct StatusRequest {
     #[prost(bool, tag = "3")]
     pub with_redis_rejections: bool,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct StatusResponse {
     #[prost(string, tag = "1")]
@@ -2641,6 +2661,7 @@ pub struct StatusResponse {
     #[prost(uint32, tag = "15")]
     pub redis_port: u32,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct RedisRejections {
     #[prost(message, repeated, tag = "1")]
@@ -2650,6 +2671,7 @@ pub struct RedisRejections {
     #[prost(uint64, repeated, tag = "3")]
     pub outdated_nodes: ::prost::alloc::vec::Vec<u64>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedisRejection {
     #[prost(string, tag = "1")]
@@ -2673,6 +2695,7 @@ pub struct RedisRejection {
     #[prost(uint64, repeated, tag = "10")]
     pub nodes: ::prost::alloc::vec::Vec<u64>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatus {
     #[prost(uint64, tag = "1")]
@@ -2712,6 +2735,7 @@ pub struct NodeStatus {
     #[prost(message, optional, tag = "18")]
     pub health: ::core::option::Option<NodeHealth>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeHealth {
     #[prost(string, tag = "1")]
@@ -2719,6 +2743,7 @@ pub struct NodeHealth {
     #[prost(uint32, optional, tag = "2")]
     pub failures_tolerated_after_stop: ::core::option::Option<u32>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RoundTrip {
     #[prost(uint64, tag = "1")]
@@ -2742,6 +2767,7 @@ pub struct BackupResponse {
     #[prost(string, tag = "1")]
     pub text: ::prost::alloc::string::String,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {
     #[prost(oneof = "setting::Kind", tags = "1, 2, 3")]
@@ -2812,6 +2838,7 @@ pub struct ListRedisMovesRequest {
     #[prost(bool, tag = "1")]
     pub stale: bool,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListRedisMovesResponse {
     #[prost(message, repeated, tag = "1")]
@@ -2852,6 +2879,7 @@ pub mod change_setting_request {
         Remove(super::Setting),
     }
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ChangeSettingResponse {
     #[prost(message, optional, tag = "1")]
@@ -2866,6 +2894,7 @@ pub struct ListTrackedRequest {
     #[prost(uint32, tag = "2")]
     pub runs: u32,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListTrackedResponse {
     #[prost(message, repeated, tag = "1")]
@@ -2875,6 +2904,7 @@ pub struct ListTrackedResponse {
     #[prost(uint64, tag = "3")]
     pub now_unix_ms: u64,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TrackedPatternStatus {
     #[prost(message, optional, tag = "1")]
@@ -2884,6 +2914,7 @@ pub struct TrackedPatternStatus {
     #[prost(bool, tag = "3")]
     pub full: bool,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TrackedLock {
     #[prost(string, tag = "1")]
@@ -2939,6 +2970,7 @@ pub struct ListMetricsLabelsResponse {
     #[prost(message, repeated, tag = "1")]
     pub labels: ::prost::alloc::vec::Vec<MetricsLabel>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MetricsLabel {
     #[prost(string, tag = "1")]
@@ -2955,6 +2987,7 @@ pub struct TopRequest {
     #[prost(uint32, tag = "2")]
     pub limit: u32,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TopResponse {
     #[prost(uint64, tag = "1")]
@@ -2970,6 +3003,7 @@ pub struct TopResponse {
     #[prost(uint64, repeated, tag = "6")]
     pub missing_nodes: ::prost::alloc::vec::Vec<u64>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TopEntry {
     #[prost(string, tag = "1")]
@@ -2989,6 +3023,7 @@ pub struct TopEntry {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LatencyRequest {}
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LatencyResponse {
     #[prost(message, repeated, tag = "1")]
@@ -2996,6 +3031,7 @@ pub struct LatencyResponse {
     #[prost(uint64, repeated, tag = "2")]
     pub missing_nodes: ::prost::alloc::vec::Vec<u64>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeLatency {
     #[prost(uint64, tag = "1")]
@@ -4778,6 +4814,7 @@ pub mod cluster_service_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AccessEntry {
     #[prost(string, tag = "1")]
@@ -4800,6 +4837,7 @@ pub struct ListAccessRequest {
     #[prost(string, tag = "2")]
     pub page_token: ::prost::alloc::string::String,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ListAccessResponse {
     #[prost(message, repeated, tag = "1")]
@@ -4811,6 +4849,7 @@ pub struct ListAccessResponse {
     #[prost(message, optional, tag = "4")]
     pub unnamed: ::core::option::Option<UnnamedUse>,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct UnnamedUse {
     #[prost(uint64, tag = "1")]
@@ -4822,6 +4861,7 @@ pub struct UnnamedUse {
     #[prost(uint64, tag = "4")]
     pub leases: u64,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct UnnamedCalls {
     #[prost(string, tag = "1")]
@@ -4845,6 +4885,7 @@ pub struct ListPrincipalLocksResponse {
     #[prost(string, tag = "2")]
     pub next_page_token: ::prost::alloc::string::String,
 }
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PrincipalLock {
     #[prost(string, tag = "1")]

@@ -20,6 +20,16 @@ const CLIENT_PROTO_FILES: [&str; 5] = [
 const DAPR_PROTO_FILES: [&str; 1] = ["dapr/proto/runtime/v1/dapr.proto"];
 const PEER_PROTO_FILES: [&str; 1] = ["leasehold/peer/v1/peer.proto"];
 
+/// The messages that the Rust client exports and that only a node builds. They can gain fields without breaking a
+/// program. A message that is also part of a request is not listed, because programs must be able to build it.
+const RESPONSES: &str = "AccessEntry ChangeSettingResponse CheckTokenResponse DeadlockStep GetLimitsResponse \
+    GetSessionResponse HistoryEntry HistoryResponse Holder InitResponse LatencyResponse LimitChanged LimitInfo \
+    ListAccessResponse ListRedisMovesResponse ListTrackedResponse LockInfo Loss MetricsLabel NodeHealth NodeLatency \
+    NodeStatus PrincipalLock RaiseLevelResponse RedisRejection RedisRejections Reservation RoundTrip SessionInfo \
+    SetLimitsResponse Setting StatusResponse TopEntry TopResponse TrackedLock TrackedPatternStatus \
+    TransferLeaderResponse UnnamedCalls UnnamedUse Waiter WatchEvent";
+const NON_EXHAUSTIVE: &str = r#"#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]"#;
+
 fn main() -> Result<(), Box<dyn Error>> {
     let crate_dir = Path::new(env!("CARGO_MANIFEST_DIR"));
     let root = crate_dir.join("../../proto");
@@ -35,8 +45,11 @@ fn main() -> Result<(), Box<dyn Error>> {
     // Reflection exposes only the client API, not the peer API.
     let client = compile(&CLIENT_PROTO_FILES)?;
     std::fs::write(out.join("leasehold.bin"), client.encode_file_descriptor_set())?;
+    let builder = RESPONSES.split_whitespace().fold(tonic_prost_build::configure(), |builder, name| {
+        builder.message_attribute(format!(".leasehold.v1.{name}"), NON_EXHAUSTIVE)
+    });
     // The `Connect` RPC would collide with a generated `connect` constructor.
-    tonic_prost_build::configure()
+    builder
         .build_transport(false)
         .codec_path("crate::codec::SliceCodec")
         .out_dir(&out)
