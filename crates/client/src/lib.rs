@@ -98,7 +98,6 @@ pub use api::election::{Election, Leader, Leadership};
 pub use api::guard::{Guard, TryAcquire};
 pub use api::history::history;
 pub use api::init::{RestoreRequest, init_cluster};
-pub use api::leases::holder_leases;
 pub use api::lock_set_builder::LockSetBuilder;
 pub use api::multi_guard::MultiGuard;
 pub use api::observe::Observe;
@@ -123,13 +122,13 @@ pub use leasehold_proto::v1::setting::Kind as SettingKind;
 /// Protobuf messages about locks, sessions and the cluster, which the client returns unchanged.
 pub use leasehold_proto::v1::{
     AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
-    GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, HolderLease,
-    InitResponse, LatencyResponse, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse,
-    ListRedisMovesResponse, ListTrackedResponse, LockInfo, LossReason, MetricsLabel, Mode, NodeHealth, NodeLatency,
-    NodeStatus, OwningSide, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection,
-    RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo,
-    SetLimitsResponse, SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock,
-    TrackedPattern, TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, InitResponse,
+    LatencyResponse, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListRedisMovesResponse,
+    ListTrackedResponse, LockInfo, LossReason, MetricsLabel, Mode, NodeHealth, NodeLatency, NodeStatus, OwningSide,
+    PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection, RedisRejections,
+    RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
+    SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern,
+    TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

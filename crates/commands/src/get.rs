@@ -31,7 +31,7 @@ pub(super) async fn run(args: GetArgs) -> Result<Exit, Failure> {
     }
     print_result(args.output.output, &LockJson::from(&lock), || print_table(&args.name, &lock))?;
     if is_table {
-        for line in last_renewal::describe_holders(&client, &args.name, &lock.holders).await {
+        for line in last_renewal::describe_holders(&lock.holders) {
             print_notice(&format!("leasehold: {line}"));
         }
     }

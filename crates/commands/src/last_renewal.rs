@@ -1,42 +1,22 @@
 //! Estimates when the holders of a lock last renewed their leases, which shows whether they are alive.
 
 use std::cmp::Reverse;
-use std::time::Duration;
 
-use futures_util::future::select_ok;
 use leasehold_cli_support::output::{format_age_ms, sanitize};
-use leasehold_client::{Client, ClientOptions, Holder, HolderLease, holder_leases};
+use leasehold_client::Holder;
 
-/// The estimate is optional, so a node that hangs must not delay the command for long.
-const TIMEOUT: Duration = Duration::from_secs(3);
 const HOLDERS_MAX: usize = 10;
 
-/// Returns one line for each holder, or none if no node reports the leases in time, as with older nodes.
-pub(super) async fn describe_holders(client: &Client, name: &str, holders: &[Holder]) -> Vec<String> {
-    if holders.is_empty() {
-        return Vec::new();
-    }
-    let query = |address| {
-        let options = ClientOptions { endpoints: vec![address], ..client.options().clone() }.without_discovery();
-        Box::pin(async move { holder_leases(&options, name).await })
-    };
-    match tokio::time::timeout(TIMEOUT, select_ok(client.known_endpoints().into_iter().map(query))).await {
-        Ok(Ok((leases, _))) => describe_leases(holders, &leases),
-        Ok(Err(_)) | Err(_) => Vec::new(),
-    }
-}
-
-/// Starts with the oldest renewal.
-fn describe_leases(holders: &[Holder], leases: &[HolderLease]) -> Vec<String> {
-    let estimate = |lease| {
-        let &HolderLease { token, ttl_ms, left_ms, .. } = lease;
-        // More than the TTL is left after a renewal with a shorter TTL, whose time is then unknown.
-        Some((ttl_ms.checked_sub(left_ms)?, holders.iter().find(|holder| holder.token == token)?, lease))
-    };
-    let mut estimates: Vec<_> = leases.iter().filter_map(estimate).collect();
+/// Returns one line for each holder whose last renewal is known, starting with the oldest renewal.
+pub(super) fn describe_holders(holders: &[Holder]) -> Vec<String> {
+    // A node of 0.6.0 reports no TTL.
+    let reported = holders.iter().filter(|holder| holder.ttl_ms > 0);
+    // More than the TTL is left after a renewal with a shorter TTL, whose time is then unknown.
+    let mut estimates: Vec<_> =
+        reported.filter_map(|holder| Some((holder.ttl_ms.checked_sub(holder.left_ms)?, holder))).collect();
     estimates.sort_by_key(|(age_ms, ..)| Reverse(*age_ms));
     let shown = estimates.iter().take(HOLDERS_MAX);
-    let mut lines: Vec<_> = shown.map(|(age_ms, holder, lease)| describe(holder, lease, *age_ms)).collect();
+    let mut lines: Vec<_> = shown.map(|(age_ms, holder)| describe(holder, *age_ms)).collect();
     if estimates.len() > HOLDERS_MAX {
         lines.push(format!("holders with newer renewals: {}", estimates.len() - HOLDERS_MAX));
     }
@@ -44,12 +24,12 @@ fn describe_leases(holders: &[Holder], leases: &[HolderLease]) -> Vec<String> {
 }
 
 /// Clients renew at least three times per TTL, so a lease in its last third has missed a renewal.
-fn describe(holder: &Holder, lease: &HolderLease, age_ms: u64) -> String {
+fn describe(holder: &Holder, age_ms: u64) -> String {
     let owner = sanitize(&holder.owner);
-    let [age, ttl, left] = [age_ms, lease.ttl_ms, lease.left_ms].map(format_age_ms);
-    if !lease.renewed {
+    let [age, ttl, left] = [age_ms, holder.ttl_ms, holder.left_ms].map(format_age_ms);
+    if !holder.renewed {
         format!("{owner} has never renewed its lease (TTL {ttl}), which expires in {left}")
-    } else if lease.left_ms <= lease.ttl_ms / 3 {
+    } else if holder.left_ms <= holder.ttl_ms / 3 {
         format!(
             "{owner} last renewed its lease about {age} ago (TTL {ttl}) and seems to have stopped: it expires in {left}"
         )
@@ -64,12 +44,11 @@ mod tests {
 
     /// Describes holders whose leases have a TTL of 30 s, and these remaining times.
     fn lines(left_secs: impl IntoIterator<Item = u64>, renewed: bool) -> Vec<String> {
-        let pair = |(token, left_secs): (u64, u64)| {
-            let holder = Holder { token, owner: format!("pod-{token}"), ..Holder::default() };
-            (holder, HolderLease { token, ttl_ms: 30_000, left_ms: left_secs * 1_000, renewed })
+        let holder = |(token, left_secs): (u64, u64)| {
+            let (owner, left_ms) = (format!("pod-{token}"), left_secs * 1_000);
+            Holder { token, owner, ttl_ms: 30_000, left_ms, renewed, ..Holder::default() }
         };
-        let (holders, leases): (Vec<_>, Vec<_>) = (1..).zip(left_secs).map(pair).unzip();
-        describe_leases(&holders, &leases)
+        describe_holders(&(1..).zip(left_secs).map(holder).collect::<Vec<_>>())
     }
 
     #[test]
@@ -78,6 +57,11 @@ mod tests {
         assert!(lines([4], true)[0].ends_with("26s ago (TTL 30s) and seems to have stopped: it expires in 4s"));
         assert_eq!(lines([27], false), ["pod-1 has never renewed its lease (TTL 30s), which expires in 27s"]);
         assert_eq!(lines([31], true), [""; 0]);
+    }
+
+    #[test]
+    fn holder_without_ttl_is_not_described() {
+        assert_eq!(describe_holders(&[Holder::default()]), [""; 0]);
     }
 
     #[test]

@@ -152,7 +152,7 @@ fn run_read(machine: &StateMachine, request: Request) -> Result<(), CallError> {
             let namespace = validate::namespace(message.namespace)?;
             validate::lock_name("name", &message.name)?;
             if let Some(view) = machine.get_lock(&namespace, &message.name) {
-                let _ = convert::lock_info(view, 1).encode_to_vec();
+                let _ = convert::lock_info(machine, view, 1).encode_to_vec();
             }
         }
         Request::List(message) => {
@@ -161,7 +161,7 @@ fn run_read(machine: &StateMachine, request: Request) -> Result<(), CallError> {
             let size = validate::page_size(message.page_size)?;
             let after = calls::fuzzing::decode_page_token(&message.page_token)?;
             for view in machine.list_locks(&namespace, &message.prefix, after.as_deref(), size) {
-                let _ = convert::lock_info(view, 1).encode_to_vec();
+                let _ = convert::lock_info(machine, view, 1).encode_to_vec();
             }
         }
         Request::CheckToken(message) => {

@@ -28,6 +28,13 @@ pub struct HolderJson<'a> {
     slot: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     min_hold_ms: Option<NonZeroU64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    lock_delay_ms: Option<NonZeroU64>,
+    /// This and `renewed` are omitted if the node did not report the lease.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ttl_ms: Option<NonZeroU64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    renewed: Option<bool>,
 }
 
 impl<'a> From<&'a Holder> for HolderJson<'a> {
@@ -46,6 +53,9 @@ impl<'a> From<&'a Holder> for HolderJson<'a> {
             value: holder.value.as_slice().into(),
             slot: holder.slot,
             min_hold_ms: NonZeroU64::new(holder.min_hold_ms),
+            lock_delay_ms: NonZeroU64::new(holder.lock_delay_ms),
+            ttl_ms: NonZeroU64::new(holder.ttl_ms),
+            renewed: (holder.ttl_ms > 0).then_some(holder.renewed),
         }
     }
 }

@@ -14,7 +14,6 @@ pub(crate) mod election;
 pub(crate) mod guard;
 pub(crate) mod history;
 pub(crate) mod init;
-pub(crate) mod leases;
 pub(crate) mod lock_set_builder;
 pub(crate) mod multi_guard;
 pub(crate) mod observe;

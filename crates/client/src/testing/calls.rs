@@ -81,6 +81,7 @@ impl State {
         if request.ttl_ms != 0 {
             lease.ttl_ms = request.ttl_ms;
         }
+        lease.is_renewed = true;
         lease.deadline_ms = lease.deadline_ms.max(self.now_ms.saturating_add(lease.ttl_ms));
         v1::RenewedLease { alive: true, ttl_ms: self.lease_left_ms(&id), lease: id, ..Default::default() }
     }
@@ -138,10 +139,13 @@ impl State {
 
     pub(super) fn lock_info(&self, name: &str) -> v1::LockInfo {
         let is_of_lock = |claim: &&Claim| claim.name == name;
-        let to_holder = |Claim { holder, since_ms, .. }: &Claim| {
+        let to_holder = |Claim { holder, since_ms, lock_delay_ms, .. }: &Claim| {
             response!(v1::Holder {
                 held_ms: self.now_ms - since_ms,
                 left_ms: self.lease_left_ms(&holder.lease),
+                ttl_ms: self.leases.get(&holder.lease).map_or(0, |lease| lease.ttl_ms),
+                renewed: self.leases.get(&holder.lease).is_some_and(|lease| lease.is_renewed),
+                lock_delay_ms: *lock_delay_ms,
                 ..holder.clone()
             })
         };

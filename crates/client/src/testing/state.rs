@@ -74,6 +74,7 @@ pub(super) struct Lease {
     pub(super) ttl_ms: u64,
     pub(super) opened_at_ms: u64,
     pub(super) deadline_ms: u64,
+    pub(super) is_renewed: bool,
     /// `None` for the lease of a single acquire.
     pub(super) session: Option<v1::OpenSessionRequest>,
 }
@@ -174,7 +175,7 @@ impl State {
 
     pub(super) fn open_lease(&mut self, id: String, ttl_ms: u64, session: Option<v1::OpenSessionRequest>) {
         let deadline_ms = self.now_ms.saturating_add(ttl_ms);
-        self.leases.insert(id, Lease { ttl_ms, opened_at_ms: self.now_ms, deadline_ms, session });
+        self.leases.insert(id, Lease { ttl_ms, opened_at_ms: self.now_ms, deadline_ms, is_renewed: false, session });
     }
 
     pub(super) fn lease_left_ms(&self, id: &str) -> u64 {

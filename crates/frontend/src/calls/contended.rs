@@ -5,12 +5,11 @@ use leasehold_state_machine::{ContendedLock, LISTED_MAX};
 
 use super::list_scope::ListScope;
 use super::pages::{self, Page};
-use super::read::{LOCKS_PER_CHUNK, state_lag_ms};
-use super::revisions::current_revision;
+use super::read::{LOCKS_PER_CHUNK, lock_info_at};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::CallResult;
-use crate::{convert, validate};
+use crate::validate;
 
 impl CallHandler {
     /// Returns a page of the contended locks in one namespace, or in all namespaces that the client may read.
@@ -31,17 +30,17 @@ impl CallHandler {
         let mut remaining = found.as_slice();
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
             let (chunk, rest) = remaining.split_at(chunk_size.min(remaining.len()));
-            let (views, elapsed, revision) = {
+            let locks = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
                 let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
                 let views =
                     readable.filter_map(|lock| state.get_lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
-                (views.collect::<Vec<_>>(), state_lag_ms(&state, clock), current_revision(&state))
+                // The last waiter may have left since the scan.
+                let contended = views.filter(|view| view.waiter_count > 0);
+                contended.map(|view| lock_info_at(&state, view, clock)).collect::<Vec<_>>()
             };
-            // The last waiter may have left since the scan.
-            let contended = views.into_iter().filter(|view| view.waiter_count > 0);
-            page.fill(contended.map(|view| convert::lock_info(view.advanced_by(elapsed), revision)), !rest.is_empty());
+            page.fill(locks, !rest.is_empty());
             remaining = rest;
             tokio::task::consume_budget().await;
         }

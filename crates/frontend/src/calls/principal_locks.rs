@@ -34,7 +34,7 @@ impl CallHandler {
             {
                 let state = self.node.state();
                 let grants = chunk.iter().filter_map(|token| state.grant_view(*token));
-                let locks = grants.map(|grant| convert::principal_lock(grant, state_lag_ms(&state, clock)));
+                let locks = grants.map(|grant| convert::principal_lock(&state, grant, state_lag_ms(&state, clock)));
                 page.fill(locks, !rest.is_empty());
             }
             remaining = rest;

@@ -1,7 +1,7 @@
 //! Reads of locks and fencing tokens. They are linearizable unless the request sets `stale` (M62).
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{LISTED_MAX, LogTime, Rejection, Role, StateMachine};
+use leasehold_state_machine::{LISTED_MAX, LockView, LogTime, Rejection, Role, StateMachine};
 use parking_lot::RwLockReadGuard;
 
 use super::list_scope::{ListCursor, ListScope};
@@ -27,42 +27,18 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
-        let (view, elapsed, revision) = {
+        let mut lock = {
             let state = self.authorized_state(&client, &namespace)?;
             // The Rust client pings its stream with this read.
             if !(message.stale && message.name == "-") {
                 self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
             }
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
-            (view, state_lag_ms(&state, clock), current_revision(&state))
+            let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
+            [lock_info_at(&state, view, clock)]
         };
-        let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
-        let mut lock = [convert::lock_info(view.advanced_by(elapsed), revision)];
         self.redact_locks(&client, &mut lock);
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
-    }
-
-    /// Returns the leases of a lock's holders.
-    pub(crate) async fn get_leases(
-        &self,
-        message: v1::GetLeasesRequest,
-        time: CallTiming,
-        client: ClientContext,
-    ) -> CallResult<v1::GetLeasesResponse> {
-        let namespace = validate::namespace(message.namespace)?;
-        validate::lock_name("name", &message.name)?;
-        let clock = self.prepare_read(false, time, &client, &namespace).await?;
-        let state = self.authorized_state(&client, &namespace)?;
-        self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
-        let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX).unwrap_or_default();
-        let holders = view.advanced_by(state_lag_ms(&state, clock)).holders;
-        let leases = holders.iter().map(|holder| v1::HolderLease {
-            token: holder.token.0,
-            ttl_ms: state.lease_ttl_ms(holder.lease).unwrap_or_default(),
-            left_ms: holder.left_ms,
-            renewed: state.renewal_count(holder.lease) > 0,
-        });
-        Ok(v1::GetLeasesResponse { leases: leases.collect() })
     }
 
     /// Returns a page of the locks in one namespace, or in all namespaces that the client may read.
@@ -85,16 +61,13 @@ impl CallHandler {
         self.count_call(&self.node.state(), &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
         let mut page = Page::new(size);
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
-            let ((views, more), elapsed, revision) = {
+            let (locks, more) = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
-                (
-                    cursor.advance(&state, scope, &prefix, chunk_size),
-                    state_lag_ms(&state, clock),
-                    current_revision(&state),
-                )
+                let (views, more) = cursor.advance(&state, scope, &prefix, chunk_size);
+                (views.into_iter().map(|view| lock_info_at(&state, view, clock)).collect::<Vec<_>>(), more)
             };
-            page.fill(views.into_iter().map(|view| convert::lock_info(view.advanced_by(elapsed), revision)), more);
+            page.fill(locks, more);
             tokio::task::consume_budget().await;
         }
         let (mut locks, more) = page.into_parts();
@@ -156,6 +129,11 @@ impl CallHandler {
         client.check_role(&state, Role::Read, namespace)?;
         Ok(state)
     }
+}
+
+/// Converts a view that was just taken from `state`, with its durations as of the leader's `clock`.
+pub(super) fn lock_info_at(state: &StateMachine, view: LockView, clock: Option<LogTime>) -> v1::LockInfo {
+    convert::lock_info(state, view.advanced_by(state_lag_ms(state, clock)), current_revision(state))
 }
 
 /// Returns how many milliseconds the leader's clock is ahead of the last applied entry. Views subtract this from

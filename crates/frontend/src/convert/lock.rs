@@ -1,7 +1,7 @@
 //! Converts views of locks and fencing tokens to protobuf messages.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{GrantView, HolderView, LockView, ReservationView, TokenView, WaiterView};
+use leasehold_state_machine::{GrantView, HolderView, LockView, ReservationView, StateMachine, TokenView, WaiterView};
 use prost::Message;
 
 use super::{WireMode, loss, loss_reason, saturating_u32, wire_mode};
@@ -26,12 +26,13 @@ pub(crate) fn free_lock_view(namespace: String, name: String) -> LockView {
     LockView { namespace, name, ..LockView::default() }
 }
 
-pub(crate) fn lock_info(view: LockView, revision: u64) -> v1::LockInfo {
+/// Converts a view that was just taken from `state`.
+pub(crate) fn lock_info(state: &StateMachine, view: LockView, revision: u64) -> v1::LockInfo {
     v1::LockInfo {
         namespace: view.namespace,
         name: view.name,
         holder_count: saturating_u32(view.holder_count),
-        holders: convert_within_limit(view.holders, holder),
+        holders: convert_within_limit(view.holders, |view| current_holder(state, view)),
         waiters: convert_within_limit(view.waiters, waiter),
         waiter_count: saturating_u32(view.waiter_count),
         last_lost: loss_reason(view.last_lost.as_ref().map(|lost| lost.reason)).into(),
@@ -44,10 +45,25 @@ pub(crate) fn lock_info(view: LockView, revision: u64) -> v1::LockInfo {
 }
 
 /// Converts a principal's grant, adjusting its times for the `elapsed_ms` since the view was taken.
-pub(crate) fn principal_lock(view: GrantView, elapsed_ms: u64) -> v1::PrincipalLock {
+pub(crate) fn principal_lock(state: &StateMachine, view: GrantView, elapsed_ms: u64) -> v1::PrincipalLock {
     let GrantView { namespace, name, holder: mut grant, waiter_count } = view;
     (grant.held_ms, grant.left_ms) = (grant.held_ms + elapsed_ms, grant.left_ms.saturating_sub(elapsed_ms));
-    v1::PrincipalLock { namespace, name, holder: Some(holder(grant)), waiter_count: saturating_u32(waiter_count) }
+    v1::PrincipalLock {
+        namespace,
+        name,
+        holder: Some(current_holder(state, grant)),
+        waiter_count: saturating_u32(waiter_count),
+    }
+}
+
+/// Converts a holder that `state` still has, and adds what the outcome of an acquire does not carry.
+fn current_holder(state: &StateMachine, view: HolderView) -> v1::Holder {
+    v1::Holder {
+        ttl_ms: state.lease_ttl_ms(view.lease).unwrap_or_default(),
+        renewed: state.renewal_count(view.lease) > 0,
+        lock_delay_ms: state.lock_delay_ms(view.token).unwrap_or_default(),
+        ..holder(view)
+    }
 }
 
 pub(super) fn holder(view: HolderView) -> v1::Holder {
@@ -68,6 +84,9 @@ pub(super) fn holder(view: HolderView) -> v1::Holder {
         min_hold_ms: view.min_hold_ms,
         permits,
         limit,
+        ttl_ms: 0,
+        renewed: false,
+        lock_delay_ms: 0,
     }
 }
 
@@ -135,7 +154,7 @@ mod tests {
             holder_count: 5_000,
             ..LockView::default()
         };
-        let lock = lock_info(view, 9);
+        let lock = lock_info(&StateMachine::default(), view, 9);
         assert!(lock.encoded_len() < LIST_BYTES_MAX + 16 * 1024, "{}", lock.encoded_len());
         assert_eq!((lock.holder_count, lock.holders[0].token), (5_000, 1));
     }

@@ -75,7 +75,6 @@ impl LockService for GrpcHandler {
         renew(v1::RenewRequest) -> v1::RenewResponse;
         close_lease(v1::CloseLeaseRequest) -> v1::CloseLeaseResponse;
         get(v1::GetRequest) -> v1::GetResponse;
-        get_leases(v1::GetLeasesRequest) -> v1::GetLeasesResponse;
         history(v1::HistoryRequest) -> v1::HistoryResponse;
         list(v1::ListRequest) -> v1::ListResponse;
         open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;

@@ -491,29 +491,6 @@ pub struct GetResponse {
     pub lock: ::core::option::Option<LockInfo>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct GetLeasesRequest {
-    #[prost(string, tag = "1")]
-    pub namespace: ::prost::alloc::string::String,
-    #[prost(string, tag = "2")]
-    pub name: ::prost::alloc::string::String,
-}
-#[derive(Clone, PartialEq, ::prost::Message)]
-pub struct GetLeasesResponse {
-    #[prost(message, repeated, tag = "1")]
-    pub leases: ::prost::alloc::vec::Vec<HolderLease>,
-}
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct HolderLease {
-    #[prost(uint64, tag = "1")]
-    pub token: u64,
-    #[prost(uint64, tag = "2")]
-    pub ttl_ms: u64,
-    #[prost(uint64, tag = "3")]
-    pub left_ms: u64,
-    #[prost(bool, tag = "4")]
-    pub renewed: bool,
-}
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HistoryRequest {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
@@ -691,6 +668,12 @@ pub struct Holder {
     pub slot: ::core::option::Option<u32>,
     #[prost(uint64, tag = "15")]
     pub min_hold_ms: u64,
+    #[prost(uint64, tag = "16")]
+    pub ttl_ms: u64,
+    #[prost(bool, tag = "17")]
+    pub renewed: bool,
+    #[prost(uint64, tag = "18")]
+    pub lock_delay_ms: u64,
 }
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1282,30 +1265,6 @@ pub mod lock_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.LockService", "Get"));
             self.inner.unary(req, path, codec).await
         }
-        pub async fn get_leases(
-            &mut self,
-            request: impl tonic::IntoRequest<super::GetLeasesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetLeasesResponse>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = crate::codec::SliceCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/leasehold.v1.LockService/GetLeases",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("leasehold.v1.LockService", "GetLeases"));
-            self.inner.unary(req, path, codec).await
-        }
         pub async fn history(
             &mut self,
             request: impl tonic::IntoRequest<super::HistoryRequest>,
@@ -1523,13 +1482,6 @@ pub mod lock_service_server {
             &self,
             request: tonic::Request<super::GetRequest>,
         ) -> std::result::Result<tonic::Response<super::GetResponse>, tonic::Status>;
-        async fn get_leases(
-            &self,
-            request: tonic::Request<super::GetLeasesRequest>,
-        ) -> std::result::Result<
-            tonic::Response<super::GetLeasesResponse>,
-            tonic::Status,
-        >;
         async fn history(
             &self,
             request: tonic::Request<super::HistoryRequest>,
@@ -2080,51 +2032,6 @@ pub mod lock_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = GetSvc(inner);
-                        let codec = crate::codec::SliceCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/leasehold.v1.LockService/GetLeases" => {
-                    #[allow(non_camel_case_types)]
-                    struct GetLeasesSvc<T: LockService>(pub Arc<T>);
-                    impl<
-                        T: LockService,
-                    > tonic::server::UnaryService<super::GetLeasesRequest>
-                    for GetLeasesSvc<T> {
-                        type Response = super::GetLeasesResponse;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::GetLeasesRequest>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as LockService>::get_leases(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = GetLeasesSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -132,6 +132,12 @@ impl StateMachine {
         self.tables.leases().get(&lease).map(|lease| lease.ttl_ms)
     }
 
+    /// Returns the lock delay that a current grant would start if it expired or were force-released, in ms.
+    #[must_use]
+    pub fn lock_delay_ms(&self, token: FencingToken) -> Option<u64> {
+        self.tables.grants().get(&token).map(|grant| grant.details.lock_delay_ms)
+    }
+
     /// Returns how many times a lease has been renewed, for [`crate::ConditionalRenew`], or 0 if the lease does not
     /// exist. Below [`crate::LEVEL_RENEWAL_COUNTS`], only the first renewal is counted.
     #[must_use]

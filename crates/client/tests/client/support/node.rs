@@ -65,7 +65,6 @@ impl_lock_service! {
     set_value(v1::SetValueRequest) -> v1::SetValueResponse,
     force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse,
     get(v1::GetRequest) -> v1::GetResponse,
-    get_leases(v1::GetLeasesRequest) -> v1::GetLeasesResponse,
     history(v1::HistoryRequest) -> v1::HistoryResponse,
     list(v1::ListRequest) -> v1::ListResponse,
     check_token(v1::CheckTokenRequest) -> v1::CheckTokenResponse,

@@ -302,10 +302,6 @@ impl Probe<'_> {
                 let list = v1::ListPrincipalLocksRequest { principal: "other".into(), ..Default::default() };
                 client.call_grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
             }
-            "GetLeases" => {
-                let request = v1::GetLeasesRequest { name: self.lock_name(), ..Default::default() };
-                client.call_grpc::<_, ()>("LockService/GetLeases", request).await.is_some()
-            }
             "History" => {
                 let history = v1::HistoryRequest { name: self.lock_name(), ..Default::default() };
                 client.call_grpc::<_, ()>("LockService/History", history).await.is_some()
