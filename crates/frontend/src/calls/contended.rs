@@ -4,6 +4,7 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{ContendedLock, LISTED_MAX};
 
 use super::list_scope::ListScope;
+use super::loss_ages::ReadPosition;
 use super::pages::{self, Page};
 use super::read::{LOCKS_PER_CHUNK, lock_info_at};
 use super::{CallHandler, CallTiming};
@@ -30,7 +31,7 @@ impl CallHandler {
         let mut remaining = found.as_slice();
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
             let (chunk, rest) = remaining.split_at(chunk_size.min(remaining.len()));
-            let locks = {
+            let (mut locks, read) = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
                 let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
@@ -38,8 +39,10 @@ impl CallHandler {
                     readable.filter_map(|lock| state.get_lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
                 // The last waiter may have left since the scan.
                 let contended = views.filter(|view| view.waiter_count > 0);
-                contended.map(|view| lock_info_at(&state, view, clock)).collect::<Vec<_>>()
+                let locks: Vec<_> = contended.map(|view| lock_info_at(&state, view, clock)).collect();
+                (locks, ReadPosition::new(&state, clock))
             };
+            self.correct_loss_ages(&mut locks, read).await?;
             page.fill(locks, !rest.is_empty());
             remaining = rest;
             tokio::task::consume_budget().await;

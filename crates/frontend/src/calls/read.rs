@@ -5,6 +5,7 @@ use leasehold_state_machine::{LISTED_MAX, LockView, LogTime, Rejection, Role, St
 use parking_lot::RwLockReadGuard;
 
 use super::list_scope::{ListCursor, ListScope};
+use super::loss_ages::ReadPosition;
 use super::pages::Page;
 use super::revisions::current_revision;
 use super::{CallHandler, CallTiming};
@@ -27,7 +28,7 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
-        let mut lock = {
+        let (mut lock, read) = {
             let state = self.authorized_state(&client, &namespace)?;
             // The Rust client pings its stream with this read.
             if !(message.stale && message.name == "-") {
@@ -35,8 +36,9 @@ impl CallHandler {
             }
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
-            [lock_info_at(&state, view, clock)]
+            ([lock_info_at(&state, view, clock)], ReadPosition::new(&state, clock))
         };
+        self.correct_loss_ages(&mut lock, read).await?;
         self.redact_locks(&client, &mut lock);
         Ok(v1::GetResponse { lock: lock.into_iter().next() })
     }
@@ -61,12 +63,14 @@ impl CallHandler {
         self.count_call(&self.node.state(), &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
         let mut page = Page::new(size);
         while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
-            let (locks, more) = {
+            let (mut locks, more, read) = {
                 let state = self.node.state();
                 scope.authorize(&state)?;
                 let (views, more) = cursor.advance(&state, scope, &prefix, chunk_size);
-                (views.into_iter().map(|view| lock_info_at(&state, view, clock)).collect::<Vec<_>>(), more)
+                let locks: Vec<_> = views.into_iter().map(|view| lock_info_at(&state, view, clock)).collect();
+                (locks, more, ReadPosition::new(&state, clock))
             };
+            self.correct_loss_ages(&mut locks, read).await?;
             page.fill(locks, more);
             tokio::task::consume_budget().await;
         }
@@ -92,10 +96,14 @@ impl CallHandler {
         validate::lock_name("name", &message.name)?;
         let token = validate::fencing_token("token", message.token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
-        let state = self.authorized_state(&client, &namespace)?;
-        self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
-        let view = state.check_token(&namespace, &message.name, token).advanced_by(state_lag_ms(&state, clock));
-        Ok(convert::check_token_response(view, current_revision(&state)))
+        let (mut response, read) = {
+            let state = self.authorized_state(&client, &namespace)?;
+            self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
+            let view = state.check_token(&namespace, &message.name, token).advanced_by(state_lag_ms(&state, clock));
+            (convert::check_token_response(view, current_revision(&state)), ReadPosition::new(&state, clock))
+        };
+        self.correct_loss_age(response.loss.as_mut(), read).await?;
+        Ok(response)
     }
 
     /// Makes subsequent reads linearizable unless `stale` is set. Returns the leader's clock if the leader reported it.

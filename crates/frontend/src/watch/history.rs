@@ -46,6 +46,11 @@ impl EventBus {
         let now = self.wall_clock_map.lock().now_unix_ms();
         timeline.finish(since.unwrap_or(now), now)
     }
+
+    /// Returns the wall-clock time since an event at log time `time`. The event bus must already have received it.
+    pub(crate) fn event_age_ms(&self, time: LogTime) -> u64 {
+        self.wall_clock_map.lock().age_ms(time)
+    }
 }
 
 fn is_event_for_lock(lock: &LockView, event: &Event) -> bool {
