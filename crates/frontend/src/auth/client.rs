@@ -24,6 +24,8 @@ pub(crate) struct ClientContext {
     pub(crate) redis: Option<RedisSender>,
     /// Set for a force-release or the close of a session that the console password has authorized.
     pub(crate) is_console_operator: bool,
+    /// Set for a request that a browser sent, as for the console.
+    pub(crate) is_web_page: bool,
 }
 
 /// Determines which quotas apply to a client.
@@ -51,7 +53,7 @@ impl QuotaClass {
 
 impl ClientContext {
     pub(crate) fn new(api: Api, address: Option<SocketAddr>, principal: Option<Principal>) -> Self {
-        Self { api, address, principal, redis: None, is_console_operator: false }
+        Self { api, address, principal, redis: None, is_console_operator: false, is_web_page: false }
     }
 
     /// Every command that a Redis client can cause must be submitted with this, so that it obeys M131.

@@ -32,7 +32,9 @@ impl CallHandler {
             let state = self.authorized_state(&client, &namespace)?;
             // The Rust client pings its stream with this read.
             if !(message.stale && message.name == "-") {
-                self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
+                // The console polls the lock that it shows, which would make an idle lock the busiest.
+                let lock = (!client.is_web_page).then_some(&*message.name);
+                self.count_call(&state, &client, Role::Read, &namespace, lock);
             }
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));

@@ -1,7 +1,7 @@
 //! Authenticates HTTP clients.
 
 use axum::http::HeaderMap;
-use axum::http::header::AUTHORIZATION;
+use axum::http::header::{AUTHORIZATION, ORIGIN};
 use leasehold_platform::settings::Secret;
 use subtle::{Choice, ConstantTimeEq};
 
@@ -31,8 +31,9 @@ impl HttpClient {
         let state = calls.node().state();
         let token = token.filter(|_| !has_console_password || state.is_token_required());
         let principal = token.and_then(|token| principal_for_token(token, &state));
+        let identity = ClientContext::new(Api::Http, Some(peer.address), principal);
         Self {
-            identity: ClientContext::new(Api::Http, Some(peer.address), principal),
+            identity: ClientContext { is_web_page: headers.contains_key(ORIGIN), ..identity },
             has_console_password,
             streaming_flag: peer.streaming,
         }
