@@ -17,6 +17,10 @@ export interface Holder extends Mode {
   lease: string;
   held_ms: number;
   left_ms: number;
+  /** The TTL of the last renewal, or the initial one. */
+  ttl_ms?: number;
+  renewed?: boolean;
+  lock_delay_ms?: number;
   metadata: string;
   actor: string | null;
   value: string | null;
@@ -68,6 +72,7 @@ export interface HistoryEntry extends Partial<Mode> {
   waited_ms: number | null;
   acquired_unix_ms: number | null;
   reserved_ms?: number;
+  /** Absent if the release carried no result. */
   exit_status?: number;
   held_ms: number | null;
   ended_unix_ms: number | null;
@@ -107,6 +112,8 @@ export interface TrackedLock extends LockKey {
   overdue: boolean;
   success_overdue: boolean;
   last_run_failed: boolean;
+  /** False too if the last run reported no result. */
+  last_run_succeeded: boolean;
   held_too_long: boolean;
   waiting_too_long: boolean;
   /** Newest first. */
@@ -194,6 +201,18 @@ export interface Cluster {
   advice?: string | null;
   nodes: Node[];
   redis_rejections?: RedisRejections;
+  /** Absent if a proxy sent the request to a node of 0.6.0. */
+  console?: ConsoleStatus;
+}
+
+export interface ConsoleStatus {
+  /** The node that serves the page. */
+  node_id: number;
+  /** The name of the token that was sent. */
+  principal: string | null;
+  requires_tokens: boolean;
+  has_password: boolean;
+  has_admin_token: boolean;
 }
 
 export interface RedisRejections {
@@ -288,9 +307,15 @@ export async function send(path: string, body: object, credential: string, signa
   throw new ApiError(response.status, error.reason, CREDENTIAL_MESSAGES.get(error.reason) ?? error.message);
 }
 
-export async function call<T>(path: string, body: object, credential = readCredential.value, signal?: AbortSignal): Promise<T> {
+export async function call<T>(
+  path: string,
+  body: object,
+  credential = readCredential.value,
+  signal?: AbortSignal,
+  timeoutMs = REQUEST_TIMEOUT_MS,
+): Promise<T> {
   const controller = new AbortController();
-  const timer = setTimeout(() => controller.abort(new Error("request timed out")), REQUEST_TIMEOUT_MS);
+  const timer = setTimeout(() => controller.abort(new Error("request timed out")), timeoutMs);
   const abort = () => controller.abort();
   signal?.addEventListener("abort", abort);
   try {

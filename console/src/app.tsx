@@ -1,6 +1,6 @@
 import { adminCredential, call, isOriginRejected, signInReason, readCredential, type Cluster, type Locks, type Tracked } from "./api.js";
 import { ClusterContext } from "./card.js";
-import { ClusterView, Health, OutageBanner } from "./cluster.js";
+import { ClusterView, Health, isVoid, OutageBanner } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
@@ -17,6 +17,8 @@ import { TrackedView } from "./tracked.js";
 import { escapeInvisible } from "./words.js";
 
 const POLL_MS = 3_000;
+/** A node reports the status even without a leader, and waits only briefly for its peers. */
+const STATUS_TIMEOUT_MS = 6_000;
 
 /** Prompts for an access token when the cluster requires one. */
 function SignInForm({ reason }: { reason: string }) {
@@ -127,7 +129,7 @@ function MainView({ cluster }: { cluster: Poll<Cluster> }) {
     POLL_MS,
   );
   return (
-    <main class={isLockView || lock ? "two" : ""}>
+    <main class={isLockView || lock ? "two" : ""} data-void={isVoid(cluster) || undefined}>
       {view === "overview" ? (
         <Overview key={listedNamespace} contended={contended} />
       ) : view === "tracked" ? (
@@ -153,7 +155,7 @@ function MainView({ cluster }: { cluster: Poll<Cluster> }) {
 function App() {
   const { view, lock } = route.use();
   const reason = signInReason.use();
-  const cluster = usePoll<Cluster>("cluster", {}, POLL_MS);
+  const cluster = usePoll<Cluster>("cluster", {}, POLL_MS, { heartbeatTimeoutMs: STATUS_TIMEOUT_MS });
   useEffect(() => {
     document.title = lock ? `${escapeInvisible(lock)} – Leasehold` : "Leasehold";
   }, [lock]);

@@ -17,7 +17,13 @@ const outageReason = ({ unavailable_reason: reason, leader }: Cluster) => reason
 /** A joining node is not expected to serve yet. */
 const isSick = (node: Node) => node.up && node.catching_up === null && (!!node.problem || node.differs_at !== null);
 
+/** Whether the node that serves the page has stopped responding, so that nothing that it reported can be relied on. */
+export const isVoid = ({ data, error }: Poll<Cluster>) => !!data && !!error;
+
+const servingNodeName = (cluster: Cluster | undefined) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
+
 function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
+  if (data && error) return { tone: "bad", text: `${servingNodeName(data)} unreachable: cluster state unknown` };
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
   const { nodes, failures_tolerated: tolerated } = data;
@@ -63,7 +69,19 @@ function NodeBadge({ node }: { node: Node }) {
 
 /** Shown above every view while this node cannot serve locks. */
 export function OutageBanner({ cluster: { data, error } }: { cluster: Poll<Cluster> }) {
-  const reason = data && !error && outageReason(data);
+  if (data && error)
+    return (
+      <section class="outage" role="alert">
+        <h2>{servingNodeName(data)}, which serves this page, is not responding</h2>
+        <p>
+          {error !== UNREACHABLE_MESSAGE && `The last request failed: ${error}. `}
+          Everything below is out of date. The other nodes may still be working: open the console on one of them, or run{" "}
+          <code>leasehold cluster status</code>.{" "}
+          <OtherNodeLinks nodes={data.nodes.filter((node) => node.up && node.id !== data.console?.node_id)} />
+        </p>
+      </section>
+    );
+  const reason = data && outageReason(data);
   if (!reason) return null;
   const [summary, ...advice] = reason.split(". ");
   return (
@@ -84,9 +102,15 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
   return (
     <div class={`health ${tone}`}>
       <a href={href({ view: "cluster", lock: "" })}>
-        {cluster.data?.nodes.map((node) => (
-          <NodeBadge key={node.id} node={node} />
-        ))}
+        {cluster.data?.nodes.map((node) =>
+          isVoid(cluster) && node.id !== cluster.data?.console?.node_id ? (
+            <i key={node.id} class="unknown" title={`node ${node.id}: unknown`}>
+              {node.id}
+            </i>
+          ) : (
+            <NodeBadge key={node.id} node={isVoid(cluster) ? { ...node, up: false } : node} />
+          ),
+        )}
         <span role="status">{text}</span>
       </a>
       {!!cluster.data?.redis_rejections?.entries.length && (
@@ -94,7 +118,6 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
           Redis commands rejected
         </a>
       )}
-      {cluster.error === UNREACHABLE_MESSAGE && <OtherNodeLinks nodes={cluster.data?.nodes.filter((node) => node.up) ?? []} />}
     </div>
   );
 }
@@ -164,8 +187,23 @@ function ClusterFacts({ cluster: { nodes, leader, term, level, failures_tolerate
   );
 }
 
+/** Replaces the status once it is void. Only the addresses remain useful. */
+function UnknownNodes({ cluster }: { cluster: Cluster }) {
+  const card = ({ id, address }: Node) => (
+    <li key={id} class="card">
+      <header>
+        <h3>Node {id}</h3>
+        <span class="badge">{id === cluster.console?.node_id ? "unreachable" : "unknown"}</span>
+      </header>
+      <Details of={{ Address: address }} />
+    </li>
+  );
+  return <ol class="nodes">{cluster.nodes.map(card)}</ol>;
+}
+
 export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
-  const { data, fetchedAt, error } = cluster;
+  const { fetchedAt, error } = cluster;
+  const data = error ? undefined : cluster.data;
   const highestApplied = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
   return (
     <section class="list" aria-label="Cluster">
@@ -180,13 +218,13 @@ export function ClusterView({ cluster }: { cluster: Poll<Cluster> }) {
             {warning}
           </p>
         ))}
-      {data ? <ClusterFacts cluster={data} /> : <Placeholder error={error} />}
+      {data ? <ClusterFacts cluster={data} /> : cluster.data ? <UnknownNodes cluster={cluster.data} /> : <Placeholder error={error} />}
       <ol class="nodes">
         {data?.nodes.map((node) => (
           <NodeCard key={node.id} node={node} highestApplied={highestApplied} hasMajority={data.failures_tolerated !== null} />
         ))}
       </ol>
-      <TrendCharts />
+      {!error && <TrendCharts />}
       {data?.redis_rejections && <RejectionList rejections={data.redis_rejections} fetchedAt={fetchedAt} />}
       <Command subcommand="cluster status" isClusterWide />
     </section>

@@ -1,10 +1,31 @@
-import { adminCredential, readCredential, ApiError } from "./api.js";
-import { useLayoutEffect, useRef, useState } from "./hooks.js";
-import { h, type ComponentChildren } from "./preact.js";
+import { adminCredential, readCredential, ApiError, type ConsoleStatus } from "./api.js";
+import { ClusterContext } from "./card.js";
+import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
+import { Fragment, h, type ComponentChildren } from "./preact.js";
 
 const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
 
-interface DialogProps {
+/** Returns whether the node would reject every credential. */
+const lacksCredentials = (status: ConsoleStatus) => !status.has_admin_token && (status.requires_tokens || !status.has_password);
+
+function MissingCredentialsNotice({ requiresTokens }: { requiresTokens: boolean }) {
+  const grant = <code>leasehold access grant NAME --role admin</code>;
+  return (
+    <p class="setup">
+      {requiresTokens ? (
+        <>This requires an admin token, and the cluster has none. Create one with {grant}.</>
+      ) : (
+        <>
+          This node has no console password. To set one, put it in a file, add <code>console-password-file = "FILE"</code> to the node's
+          config file, and restart the node.
+        </>
+      )}{" "}
+      Until then, use the command line:
+    </p>
+  );
+}
+
+interface DialogProps<T> {
   title: ComponentChildren;
   /** A description of the consequences. */
   children: ComponentChildren;
@@ -14,12 +35,16 @@ interface DialogProps {
   label: string;
   /** The owner who will see the reason. If omitted, the dialog has no reason field. */
   reasonRecipient?: ComponentChildren;
-  run: (credential: string, reason: string) => Promise<void>;
+  run: (credential: string, reason: string) => Promise<T>;
+  /** Called with the result of `run` once the dialog has closed, because the page cannot take the focus before. */
+  onDone: (result: T) => void;
   onClose: () => void;
 }
 
 /** A confirmation dialog for a destructive action. Prompts for an admin credential if needed. */
-export function Dialog({ title, children, command, label, reasonRecipient, run, onClose }: DialogProps) {
+export function Dialog<T>({ title, children, command, label, reasonRecipient, run, onDone, onClose }: DialogProps<T>) {
+  const status = useContext(ClusterContext)?.console;
+  const isImpossible = !!status && lacksCredentials(status);
   const dialog = useRef<HTMLDialogElement>(null);
   const [reason, setReason] = useState("");
   const [secret, setSecret] = useState("");
@@ -29,7 +54,7 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
   useLayoutEffect(() => dialog.current!.showModal(), []);
   useLayoutEffect(() => {
     // Focus the credential field when it appears, unless the reason is still missing.
-    if (needsSecret && (reason || !reasonRecipient)) dialog.current!.querySelector<HTMLElement>("[name=secret]")!.focus();
+    if (needsSecret && (reason || !reasonRecipient)) dialog.current!.querySelector<HTMLElement>("[name=secret]")?.focus();
   }, [needsSecret]);
   const submit = async (event: Event) => {
     event.preventDefault();
@@ -38,11 +63,12 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
     setError("");
     const credential = secret.trim() || adminCredential.value || readCredential.value;
     try {
-      await run(credential, reason.trim());
+      const result = await run(credential, reason.trim());
       if (secret) adminCredential.save(credential);
       // Use the admin credential for reads too, because it may have wider access.
       if (secret && readCredential.value) readCredential.save(credential);
       dialog.current?.close();
+      onDone(result);
     } catch (error) {
       const isApiError = error instanceof ApiError;
       if (isApiError && [401, 403].includes(error.status)) setNeedsSecret(true);
@@ -57,7 +83,8 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
       <form onSubmit={submit}>
         <h2 id="asked">{title}</h2>
         {children}
-        {reasonRecipient && (
+        {isImpossible && <MissingCredentialsNotice requiresTokens={status.requires_tokens} />}
+        {!isImpossible && reasonRecipient && (
           <label>
             <span>Reason (logged, and shown to {reasonRecipient})</span>
             <input
@@ -72,7 +99,7 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
             />
           </label>
         )}
-        {needsSecret && (
+        {!isImpossible && needsSecret && (
           <label>
             <span>Admin token or console password (kept until you close this tab)</span>
             <input
@@ -85,7 +112,7 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
             />
           </label>
         )}
-        {needsSecret && isUnencrypted && (
+        {!isImpossible && needsSecret && isUnencrypted && (
           <p class="warn">This connection is not encrypted: anyone on the network path can read what you enter.</p>
         )}
         {command(reason.trim())}
@@ -96,9 +123,11 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
           <button type="button" onClick={() => dialog.current!.close()}>
             Cancel
           </button>
-          <button class="act" disabled={isBusy}>
-            {label}
-          </button>
+          {!isImpossible && (
+            <button class="act" disabled={isBusy}>
+              {label}
+            </button>
+          )}
         </footer>
       </form>
     </dialog>

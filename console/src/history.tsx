@@ -33,9 +33,10 @@ function phaseTimes(entry: HistoryEntry, { since_unix_ms, now_unix_ms }: History
 
 export function outcome({ token, reason, ended_unix_ms, exit_status }: HistoryEntry): [tone: string, text: string] {
   if (!token) return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
-  if (ended_unix_ms === null) return ["good", "still held"];
+  if (ended_unix_ms === null) return ["running", "still held"];
   if (exit_status) return ["bad", `failed with exit status ${exit_status}`];
-  return [reason === "expired" || reason === "forced" ? "bad" : "dim", describeEndReason(reason)];
+  if (reason === "released") return exit_status === 0 ? ["good", "succeeded"] : ["dim", "released, outcome unknown"];
+  return [["expired", "forced", "lease_closed"].includes(reason ?? "") ? "bad" : "dim", describeEndReason(reason)];
 }
 
 /** One entry, with a bar on a time axis that runs from `start` to `end`. */

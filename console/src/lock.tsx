@@ -1,17 +1,17 @@
-import { call, type Holder, type Lock, type Locks, type Waiter } from "./api.js";
-import { Dialog } from "./dialog.js";
+import type { Holder, Lock, Locks, Waiter } from "./api.js";
 import { Events } from "./events.js";
+import { ForceReleaseDialog, ForceReleaseOutcome, type ForceReleaseResult } from "./force.js";
 import { LockHistory } from "./history.js";
-import { HolderCard, useRenewals } from "./holder.js";
+import { HolderCard } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { formatMode, LockName } from "./list.js";
 import { Fragment, h, type ComponentChildren } from "./preact.js";
 import { refreshAll, usePoll, type Poll } from "./poll.js";
 import { BlockingChain } from "./root.js";
-import { href, route } from "./route.js";
+import { href } from "./route.js";
 import { InNamespace, OtherNamespaces } from "./scope.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
-import { describeEndReason, shellOperands, shellQuote } from "./words.js";
+import { describeEndReason, shellOperands } from "./words.js";
 
 const POLL_MS = 3_000;
 /** The number of holders or waiters shown until the list is expanded. */
@@ -64,106 +64,24 @@ function Queue({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
   );
 }
 
-interface ForceReleaseResult {
-  previousHolder: Holder;
-  /** False if the holder had already lost the lock. */
-  wasReleased: boolean;
-}
-
-function ForceReleaseOutcome({
-  result: { previousHolder, wasReleased },
-  lock,
-  fetchedAt,
-}: {
-  result: ForceReleaseResult;
+interface LockDetailsProps {
   lock: Lock;
   fetchedAt: number;
-}) {
-  const paragraph = useRef<HTMLParagraphElement>(null);
-  useLayoutEffect(() => paragraph.current!.focus(), []);
-  // Fencing tokens increase, so a higher token identifies a later holder.
-  const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(previousHolder.token));
-  return (
-    <p class="outcome" role="status" tabIndex={-1} ref={paragraph}>
-      {wasReleased ? "Released from " : "The lock was no longer held by "}
-      <Text of={previousHolder.owner} />.{" "}
-      {next ? (
-        <>
-          <Text of={next.owner} /> now holds it.
-        </>
-      ) : lock.delay_left_ms ? (
-        <>
-          It cannot be acquired for another <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> (lock delay).
-        </>
-      ) : (
-        !lock.holders.length && !lock.reservations && "It is now free."
-      )}
-    </p>
-  );
+  isStale: boolean;
+  contended: Poll<Locks>;
 }
 
-function ForceReleaseDialog({
-  lock,
-  holder,
-  onDone,
-  onClose,
-}: {
-  lock: Lock;
-  holder: Holder;
-  onDone: (wasReleased: boolean) => void;
-  onClose: () => void;
-}) {
-  const { namespace } = route.value;
-  const next = lock.waiters.find((waiter) => !waiter.converts);
-  const run = async (credential: string, reason: string) => {
-    const request = { namespace, name: lock.name, token: holder.token, reason };
-    onDone((await call<{ released: boolean }>("force-release", request, credential)).released);
-  };
-  const ownerName = <Text of={holder.owner} />;
-  const command = (reason: string) => (
-    <Command subcommand="force-release" rest={`--reason ${shellQuote(reason || "…")} ${shellOperands(lock.name, holder.token)}`} />
-  );
-  return (
-    <Dialog
-      title={
-        <>
-          Force-release <Text of={lock.name} />, held by {ownerName}?
-        </>
-      }
-      label="Force release"
-      reasonRecipient={ownerName}
-      command={command}
-      run={run}
-      onClose={onClose}
-    >
-      <ul>
-        <li>{ownerName} loses the lock immediately. The client is not notified until its next request and may keep writing until then.</li>
-        <li>
-          {next ? (
-            <>
-              <Text of={next.owner} /> is next in the queue.
-            </>
-          ) : (
-            "The queue is empty, so the lock will be free."
-          )}
-        </li>
-      </ul>
-    </Dialog>
-  );
-}
-
-function LockDetails({ lock, fetchedAt, contended }: { lock: Lock; fetchedAt: number; contended: Poll<Locks> }) {
+function LockDetails({ lock, fetchedAt, isStale, contended }: LockDetailsProps) {
   const [selected, select] = useState<Holder>();
   const [result, setResult] = useState<ForceReleaseResult>();
-  const lastRenewalOf = useRenewals(lock.holders, fetchedAt);
   const { last_lost: lost } = lock;
-  const done = (wasReleased: boolean) => {
-    setResult({ previousHolder: selected!, wasReleased });
+  const done = (result: ForceReleaseResult) => {
+    setResult(result);
     refreshAll();
   };
   return (
     <>
-      {result && <ForceReleaseOutcome key={result.previousHolder.token} result={result} lock={lock} fetchedAt={fetchedAt} />}
+      {result && <ForceReleaseOutcome key={result.holder.token} result={result} lock={lock} fetchedAt={fetchedAt} />}
       {/* After a force-release, changing the key resets the section heights. */}
       <div key={result && lock.holders[0]?.token}>
         <NonShrinkingSection>
@@ -191,13 +109,7 @@ function LockDetails({ lock, fetchedAt, contended }: { lock: Lock; fetchedAt: nu
           )}
           <ExpandableList of={lock.holders} count={lock.holder_count}>
             {(holder) => (
-              <HolderCard
-                key={holder.token}
-                holder={holder}
-                fetchedAt={fetchedAt}
-                lastRenewal={lastRenewalOf(holder)}
-                onForceRelease={() => select(holder)}
-              />
+              <HolderCard key={holder.token} holder={holder} fetchedAt={fetchedAt} isStale={isStale} onForceRelease={() => select(holder)} />
             )}
           </ExpandableList>
         </NonShrinkingSection>
@@ -245,7 +157,11 @@ export function LockPanel({ namespace, name, contended }: { namespace: string; n
         </a>
       </header>
       <StaleNotice fetchedAt={shown.lock ? shown.fetchedAt : 0} error={error} />
-      {shown.lock ? <LockDetails lock={shown.lock} fetchedAt={shown.fetchedAt} contended={contended} /> : <Placeholder error={error} />}
+      {shown.lock ? (
+        <LockDetails lock={shown.lock} fetchedAt={shown.fetchedAt} isStale={!!error} contended={contended} />
+      ) : (
+        <Placeholder error={error} />
+      )}
       {shown.lock && <LockHistory namespace={namespace} name={name} />}
       {shown.lock && <Events namespace={namespace} name={name} onEvent={refresh} />}
       <Command subcommand="get" rest={shellOperands(name)} />

@@ -40,11 +40,17 @@ function describeError(error: unknown): string {
   return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
 
+interface PollOptions {
+  /** Detects an unresponsive node: a request fails after this time, and a slow response does not delay the next request. */
+  heartbeatTimeoutMs?: number;
+}
+
 /**
  * Polls an endpoint while the page is visible. Does nothing if `body` is undefined. The last response is kept, however old, until a new one
  * arrives, the query changes or a sign-in is required.
  */
-export function usePoll<T extends object>(path: string, body: object | undefined, intervalMs: number): Poll<T> {
+export function usePoll<T extends object>(path: string, body: object | undefined, intervalMs: number, options: PollOptions = {}): Poll<T> {
+  const { heartbeatTimeoutMs } = options;
   const key = body ? JSON.stringify(body) : "";
   const token = readCredential.use();
   const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
@@ -70,7 +76,7 @@ export function usePoll<T extends object>(path: string, body: object | undefined
       const startedAt = performance.now();
       let delayMs = intervalMs;
       try {
-        const data = await call<T>(path, JSON.parse(key), token, controller.signal);
+        const data = await call<T>(path, JSON.parse(key), token, controller.signal, heartbeatTimeoutMs);
         if (isObsolete()) return;
         setState({ key, data, fetchedAt: performance.now() });
         recordNamespaces(data);
@@ -78,7 +84,7 @@ export function usePoll<T extends object>(path: string, body: object | undefined
         if (failures) refreshAll();
         failures = 0;
         // Poll expensive queries less often, so that a request is in flight at most a tenth of the time.
-        delayMs = Math.max(intervalMs, 9 * (performance.now() - startedAt));
+        if (!heartbeatTimeoutMs) delayMs = Math.max(intervalMs, 9 * (performance.now() - startedAt));
       } catch (error) {
         if (isObsolete()) return;
         const needsSignIn = error instanceof ApiError && error.status === 401;

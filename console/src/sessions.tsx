@@ -105,7 +105,10 @@ export function SessionsView() {
   };
   const run = async (credential: string) => {
     const response = await call<{ grants_ended: number }>("session/close", { session: selected!.session }, credential);
-    setClosed({ owner: selected!.owner, ended: response.grants_ended });
+    return { owner: selected!.owner, ended: response.grants_ended };
+  };
+  const done = (result: typeof closed) => {
+    setClosed(result);
     refresh();
   };
   return (
@@ -161,6 +164,7 @@ export function SessionsView() {
           label="Close session"
           command={() => <Command subcommand="session close" rest={selected.session} />}
           run={run}
+          onDone={done}
           onClose={() => select(undefined)}
         >
           <ul>

@@ -40,13 +40,13 @@ const EXTRAPOLATION_MS_MAX = 10_000;
 
 /**
  * A live duration that was `ms` at time `at`, and counts up or, with `isCountdown`, down to 0. Ticks write directly to the DOM to avoid a
- * re-render. `isLocal` marks a duration measured by this page, which keeps counting without new responses.
+ * re-render.
  */
-export function Duration({ ms, at, isCountdown, isLocal }: { ms: number; at: number; isCountdown?: boolean; isLocal?: boolean }) {
+export function Duration({ ms, at, isCountdown }: { ms: number; at: number; isCountdown?: boolean }) {
   const element = useRef<HTMLSpanElement>(null);
   useLayoutEffect(() => {
     const tick = () => {
-      const elapsed = Math.min(performance.now() - at, isLocal ? Infinity : EXTRAPOLATION_MS_MAX);
+      const elapsed = Math.min(performance.now() - at, EXTRAPOLATION_MS_MAX);
       const text = formatDuration(isCountdown ? ms - elapsed : ms + elapsed);
       if (element.current && element.current.textContent !== text) element.current.textContent = text;
     };

@@ -12,21 +12,41 @@ import { escapeInvisible, formatDuration, formatNumber, pluralize } from "./word
 
 export const useTracked = (runs: number) => usePoll<Tracked>("tracked", { namespace: namespaceFilter(route.use()), runs }, FAN_OUT_POLL_MS);
 
+/** Returns the run that ended last. A converted or cancelled grant is not a run. */
+const lastRunOf = ({ runs }: TrackedLock) =>
+  runs.find(({ ended_unix_ms, reason }) => ended_unix_ms !== null && reason !== "converted" && reason !== "cancelled");
+
 function problemsOf(lock: TrackedLock): string[] {
   const problems = [
     lock.overdue && "overdue",
     lock.success_overdue && !lock.overdue && "no recent success",
     lock.held_too_long && "held too long",
     lock.waiting_too_long && "waiting too long",
-    lock.last_run_failed && (lock.runs[0]?.reason === "expired" ? "last run expired" : "last run failed"),
+    lock.last_run_failed && (lastRunOf(lock)?.reason === "expired" ? "last run expired" : "last run failed"),
   ];
   return problems.filter((problem) => problem !== false);
 }
 
+/** The result of the last run and the current holder are on separate lines, because they can be different hosts. */
 function State({ lock }: { lock: TrackedLock }) {
-  const problems = problemsOf(lock);
-  if (!problems.length) return <span class={lock.holders ? "badge good" : "badge dim"}>{lock.holders ? "held" : "free"}</span>;
-  return <>{problems.map((problem) => [<span class="badge bad">{problem}</span>, " "])}</>;
+  const lastRun = lastRunOf(lock);
+  const hasResult = lock.last_run_failed || lock.last_run_succeeded;
+  return (
+    <>
+      <p class="last-run">
+        {problemsOf(lock).map((problem) => [<span class="badge bad">{problem}</span>, " "])}
+        {lock.last_run_succeeded && <span class="badge good">last run succeeded</span>}
+        {!hasResult && <span class="badge dim">{lastRun ? "last outcome unknown" : "no outcome yet"}</span>}
+        {lastRun && [" on ", <Text of={lastRun.owner} />]}
+      </p>
+      {lock.holders > 0 && (
+        <p class="current-run">
+          <span class="badge running">running</span> on <Text of={lock.owner} />
+          {lock.holders > 1 && ` and ${lock.holders - 1} more`}
+        </p>
+      )}
+    </>
+  );
 }
 
 /** One mark per run, oldest first. A bar's height is the hold time, and a cross is a run that failed or lost the lock. */
@@ -52,12 +72,13 @@ export function TrackedCard({ tracked, limit }: { tracked: Poll<Tracked>; limit?
   const { locks = [], patterns = [], now_unix_ms = 0 } = tracked.data ?? {};
   const failing = locks.filter((lock) => problemsOf(lock).length);
   const shown = [...failing, ...locks.filter((lock) => !problemsOf(lock).length)].slice(0, limit);
+  const unconfirmed = locks.filter((lock) => !lock.last_run_succeeded).length;
   const summary = failing.length ? (
     <b class="bad">
       {failing.length} of {locks.length} {failing.length > 1 ? "need" : "needs"} attention
     </b>
   ) : (
-    locks.length > 0 && `${pluralize(locks.length, "lock")}, no problems`
+    locks.length > 0 && `${pluralize(locks.length, "lock")}, ${unconfirmed ? `${unconfirmed} without a known outcome` : "no problems"}`
   );
   const counters = limit
     ? []
@@ -73,7 +94,7 @@ export function TrackedCard({ tracked, limit }: { tracked: Poll<Tracked>; limit?
         <LockLink lock={lock} />
       </th>
       <td>
-        <State lock={lock} /> {!limit && lock.holders > 0 && <Text of={lock.owner} />}
+        <State lock={lock} />
       </td>
       <td>
         <Runs runs={lock.runs} nowUnixMs={now_unix_ms} />
@@ -147,8 +168,8 @@ export function TrackedView() {
       <TrackedCard tracked={tracked} />
       {!!tracked.data?.locks.length && (
         <p class="note dim">
-          Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross failed, expired
-          or was force-released. A release without an exit status counts as a success.
+          Each bar is a run, newest on the right, and its height is the hold time. A solid bar succeeded, a pale one is still running, and
+          a hollow one reported no result. A cross failed or lost its lock.
         </p>
       )}
       {!!tracked.data?.patterns.length && (

@@ -51,9 +51,9 @@ export async function send(path, body, credential, signal) {
   isOriginRejected.value = true;
  throw new ApiError(response.status, error.reason, CREDENTIAL_MESSAGES.get(error.reason) ?? error.message);
 }
-export async function call(path, body, credential = readCredential.value, signal) {
+export async function call(path, body, credential = readCredential.value, signal, timeoutMs = REQUEST_TIMEOUT_MS) {
  const controller = new AbortController();
- const timer = setTimeout(() => controller.abort(new Error("request timed out")), REQUEST_TIMEOUT_MS);
+ const timer = setTimeout(() => controller.abort(new Error("request timed out")), timeoutMs);
  const abort = () => controller.abort();
  signal?.addEventListener("abort", abort);
  try {

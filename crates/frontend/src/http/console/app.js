@@ -1,7 +1,7 @@
 // @generated from console/src by console/build.js. Do not edit.
 import { adminCredential, call, isOriginRejected, signInReason, readCredential } from "./api.js";
 import { ClusterContext } from "./card.js";
-import { ClusterView, Health, OutageBanner } from "./cluster.js";
+import { ClusterView, Health, isVoid, OutageBanner } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
@@ -17,6 +17,7 @@ import { TopView } from "./top.js";
 import { TrackedView } from "./tracked.js";
 import { escapeInvisible } from "./words.js";
 const POLL_MS = 3_000;
+const STATUS_TIMEOUT_MS = 6_000;
 function SignInForm({ reason }) {
  const [token, setToken] = useState("");
  const open = (event) => {
@@ -90,14 +91,14 @@ function MainView({ cluster }) {
  const listedNamespace = namespaceFilter(current);
  const isLockView = view === "waits" || view === "locks";
  const contended = usePoll("locks", isLockView || view === "overview" || lock ? { ...namespacesOf(current), longest_wait_first: true, page_size: PAGE_SIZE } : undefined, POLL_MS);
- return (h("main", { class: isLockView || lock ? "two" : "" },
+ return (h("main", { class: isLockView || lock ? "two" : "", "data-void": isVoid(cluster) || undefined },
   view === "overview" ? (h(Overview, { key: listedNamespace, contended: contended })) : view === "tracked" ? (h(TrackedView, null)) : view === "top" ? (h(TopView, null)) : view === "cluster" ? (h(ClusterView, { cluster: cluster })) : view === "sessions" ? (h(SessionsView, { key: namespace })) : (h(LockList, { key: keyOf(view, listedNamespace, find), contended: contended })),
   lock ? (h(LockPanel, { key: keyOf(namespace, lock), namespace: namespace, name: lock, contended: contended })) : (isLockView && h(TopBlockers, { key: keyOf(listedNamespace, find), contended: contended }))));
 }
 function App() {
  const { view, lock } = route.use();
  const reason = signInReason.use();
- const cluster = usePoll("cluster", {}, POLL_MS);
+ const cluster = usePoll("cluster", {}, POLL_MS, { heartbeatTimeoutMs: STATUS_TIMEOUT_MS });
  useEffect(() => {
   document.title = lock ? `${escapeInvisible(lock)} – Leasehold` : "Leasehold";
  }, [lock]);

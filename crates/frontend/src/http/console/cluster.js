@@ -8,7 +8,11 @@ import { TrendCharts } from "./trends.js";
 import { formatNumber, pluralize } from "./words.js";
 const outageReason = ({ unavailable_reason: reason, leader }) => reason ?? (leader === null ? "no leader" : undefined);
 const isSick = (node) => node.up && node.catching_up === null && (!!node.problem || node.differs_at !== null);
+export const isVoid = ({ data, error }) => !!data && !!error;
+const servingNodeName = (cluster) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
 function summarizeHealth({ data, error }) {
+ if (data && error)
+  return { tone: "bad", text: `${servingNodeName(data)} unreachable: cluster state unknown` };
  if (error)
   return { tone: "bad", text: error };
  if (!data)
@@ -42,7 +46,20 @@ function NodeBadge({ node }) {
  return (h("i", { class: node.up ? state : "down", title: `node ${node.id}: ${node.up ? state.replace(" ", ", ") : "unreachable"}` }, node.id));
 }
 export function OutageBanner({ cluster: { data, error } }) {
- const reason = data && !error && outageReason(data);
+ if (data && error)
+  return (h("section", { class: "outage", role: "alert" },
+   h("h2", null,
+    servingNodeName(data),
+    ", which serves this page, is not responding"),
+   h("p", null,
+    error !== UNREACHABLE_MESSAGE && `The last request failed: ${error}. `,
+    "Everything below is out of date. The other nodes may still be working: open the console on one of them, or run",
+    " ",
+    h("code", null, "leasehold cluster status"),
+    ".",
+    " ",
+    h(OtherNodeLinks, { nodes: data.nodes.filter((node) => node.up && node.id !== data.console?.node_id) }))));
+ const reason = data && outageReason(data);
  if (!reason)
   return null;
  const [summary, ...advice] = reason.split(". ");
@@ -58,10 +75,9 @@ export function Health({ cluster }) {
  const { tone, text } = summarizeHealth(cluster);
  return (h("div", { class: `health ${tone}` },
   h("a", { href: href({ view: "cluster", lock: "" }) },
-   cluster.data?.nodes.map((node) => (h(NodeBadge, { key: node.id, node: node }))),
+   cluster.data?.nodes.map((node) => isVoid(cluster) && node.id !== cluster.data?.console?.node_id ? (h("i", { key: node.id, class: "unknown", title: `node ${node.id}: unknown` }, node.id)) : (h(NodeBadge, { key: node.id, node: isVoid(cluster) ? { ...node, up: false } : node }))),
    h("span", { role: "status" }, text)),
-  !!cluster.data?.redis_rejections?.entries.length && (h("a", { class: "elsewhere warn", href: href({ view: "cluster", lock: "" }) }, "Redis commands rejected")),
-  cluster.error === UNREACHABLE_MESSAGE && h(OtherNodeLinks, { nodes: cluster.data?.nodes.filter((node) => node.up) ?? [] })));
+  !!cluster.data?.redis_rejections?.entries.length && (h("a", { class: "elsewhere warn", href: href({ view: "cluster", lock: "" }) }, "Redis commands rejected"))));
 }
 function warnings({ nodes, level, advice }) {
  const up = nodes.filter((node) => node.up);
@@ -114,8 +130,19 @@ function ClusterFacts({ cluster: { nodes, leader, term, level, failures_tolerate
   " ",
   h("strong", { class: tone }, value))))));
 }
+function UnknownNodes({ cluster }) {
+ const card = ({ id, address }) => (h("li", { key: id, class: "card" },
+  h("header", null,
+   h("h3", null,
+    "Node ",
+    id),
+   h("span", { class: "badge" }, id === cluster.console?.node_id ? "unreachable" : "unknown")),
+  h(Details, { of: { Address: address } })));
+ return h("ol", { class: "nodes" }, cluster.nodes.map(card));
+}
 export function ClusterView({ cluster }) {
- const { data, fetchedAt, error } = cluster;
+ const { fetchedAt, error } = cluster;
+ const data = error ? undefined : cluster.data;
  const highestApplied = Math.max(0, ...(data?.nodes ?? []).map((node) => node.applied));
  return (h("section", { class: "list", "aria-label": "Cluster" },
   h("header", null,
@@ -124,9 +151,9 @@ export function ClusterView({ cluster }) {
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   data &&
    warnings(data).map((warning) => (h("p", { key: warning, class: "warn" }, warning))),
-  data ? h(ClusterFacts, { cluster: data }) : h(Placeholder, { error: error }),
+  data ? h(ClusterFacts, { cluster: data }) : cluster.data ? h(UnknownNodes, { cluster: cluster.data }) : h(Placeholder, { error: error }),
   h("ol", { class: "nodes" }, data?.nodes.map((node) => (h(NodeCard, { key: node.id, node: node, highestApplied: highestApplied, hasMajority: data.failures_tolerated !== null })))),
-  h(TrendCharts, null),
+  !error && h(TrendCharts, null),
   data?.redis_rejections && h(RejectionList, { rejections: data.redis_rejections, fetchedAt: fetchedAt }),
   h(Command, { subcommand: "cluster status", isClusterWide: true })));
 }

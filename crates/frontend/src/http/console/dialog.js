@@ -1,9 +1,26 @@
 // @generated from console/src by console/build.js. Do not edit.
 import { adminCredential, readCredential, ApiError } from "./api.js";
-import { useLayoutEffect, useRef, useState } from "./hooks.js";
-import { h } from "./preact.js";
+import { ClusterContext } from "./card.js";
+import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
+import { Fragment, h } from "./preact.js";
 const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
-export function Dialog({ title, children, command, label, reasonRecipient, run, onClose }) {
+const lacksCredentials = (status) => !status.has_admin_token && (status.requires_tokens || !status.has_password);
+function MissingCredentialsNotice({ requiresTokens }) {
+ const grant = h("code", null, "leasehold access grant NAME --role admin");
+ return (h("p", { class: "setup" },
+  requiresTokens ? (h(Fragment, null,
+   "This requires an admin token, and the cluster has none. Create one with ",
+   grant,
+   ".")) : (h(Fragment, null,
+   "This node has no console password. To set one, put it in a file, add ",
+   h("code", null, "console-password-file = \"FILE\""),
+   " to the node's config file, and restart the node.")),
+  " ",
+  "Until then, use the command line:"));
+}
+export function Dialog({ title, children, command, label, reasonRecipient, run, onDone, onClose }) {
+ const status = useContext(ClusterContext)?.console;
+ const isImpossible = !!status && lacksCredentials(status);
  const dialog = useRef(null);
  const [reason, setReason] = useState("");
  const [secret, setSecret] = useState("");
@@ -13,7 +30,7 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
  useLayoutEffect(() => dialog.current.showModal(), []);
  useLayoutEffect(() => {
   if (needsSecret && (reason || !reasonRecipient))
-   dialog.current.querySelector("[name=secret]").focus();
+   dialog.current.querySelector("[name=secret]")?.focus();
  }, [needsSecret]);
  const submit = async (event) => {
   event.preventDefault();
@@ -23,12 +40,13 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
   setError("");
   const credential = secret.trim() || adminCredential.value || readCredential.value;
   try {
-   await run(credential, reason.trim());
+   const result = await run(credential, reason.trim());
    if (secret)
     adminCredential.save(credential);
    if (secret && readCredential.value)
     readCredential.save(credential);
    dialog.current?.close();
+   onDone(result);
   }
   catch (error) {
    const isApiError = error instanceof ApiError;
@@ -46,19 +64,20 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
   h("form", { onSubmit: submit },
    h("h2", { id: "asked" }, title),
    children,
-   reasonRecipient && (h("label", null,
+   isImpossible && h(MissingCredentialsNotice, { requiresTokens: status.requires_tokens }),
+   !isImpossible && reasonRecipient && (h("label", null,
     h("span", null,
      "Reason (logged, and shown to ",
      reasonRecipient,
      ")"),
     h("input", { name: "reason", required: true, autofocus: true, pattern: ".*\\S.*", maxLength: 500, autocomplete: "off", value: reason, onInput: (e) => setReason(e.currentTarget.value) }))),
-   needsSecret && (h("label", null,
+   !isImpossible && needsSecret && (h("label", null,
     h("span", null, "Admin token or console password (kept until you close this tab)"),
     h("input", { name: "secret", type: "password", required: true, autocomplete: "off", value: secret, onInput: (e) => setSecret(e.currentTarget.value) }))),
-   needsSecret && isUnencrypted && (h("p", { class: "warn" }, "This connection is not encrypted: anyone on the network path can read what you enter.")),
+   !isImpossible && needsSecret && isUnencrypted && (h("p", { class: "warn" }, "This connection is not encrypted: anyone on the network path can read what you enter.")),
    command(reason.trim()),
    h("p", { class: "bad", role: "alert" }, error),
    h("footer", null,
     h("button", { type: "button", onClick: () => dialog.current.close() }, "Cancel"),
-    h("button", { class: "act", disabled: isBusy }, label)))));
+    !isImpossible && (h("button", { class: "act", disabled: isBusy }, label))))));
 }

@@ -24,10 +24,12 @@ export function outcome({ token, reason, ended_unix_ms, exit_status }) {
  if (!token)
   return ["warn", `not acquired: ${WAIT_END_LABELS[reason ?? ""] ?? describeEndReason(reason)}`];
  if (ended_unix_ms === null)
-  return ["good", "still held"];
+  return ["running", "still held"];
  if (exit_status)
   return ["bad", `failed with exit status ${exit_status}`];
- return [reason === "expired" || reason === "forced" ? "bad" : "dim", describeEndReason(reason)];
+ if (reason === "released")
+  return exit_status === 0 ? ["good", "succeeded"] : ["dim", "released, outcome unknown"];
+ return [["expired", "forced", "lease_closed"].includes(reason ?? "") ? "bad" : "dim", describeEndReason(reason)];
 }
 function Entry({ entry, history, start, end }) {
  const { token, mode, waited_ms, held_ms, note } = entry;

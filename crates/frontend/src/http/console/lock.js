@@ -1,18 +1,17 @@
 // @generated from console/src by console/build.js. Do not edit.
-import { call } from "./api.js";
-import { Dialog } from "./dialog.js";
 import { Events } from "./events.js";
+import { ForceReleaseDialog, ForceReleaseOutcome } from "./force.js";
 import { LockHistory } from "./history.js";
-import { HolderCard, useRenewals } from "./holder.js";
+import { HolderCard } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
 import { formatMode, LockName } from "./list.js";
 import { Fragment, h } from "./preact.js";
 import { refreshAll, usePoll } from "./poll.js";
 import { BlockingChain } from "./root.js";
-import { href, route } from "./route.js";
+import { href } from "./route.js";
 import { InNamespace, OtherNamespaces } from "./scope.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
-import { describeEndReason, shellOperands, shellQuote } from "./words.js";
+import { describeEndReason, shellOperands } from "./words.js";
 const POLL_MS = 3_000;
 const COLLAPSED_COUNT = 10;
 function NonShrinkingSection({ children }) {
@@ -46,56 +45,16 @@ function Queue({ lock, fetchedAt }) {
   h("h3", null, lock.waiter_count ? `Queue (${lock.waiter_count})` : "Queue (empty)"),
   h(ExpandableList, { of: lock.waiters, count: lock.waiter_count }, line)));
 }
-function ForceReleaseOutcome({ result: { previousHolder, wasReleased }, lock, fetchedAt, }) {
- const paragraph = useRef(null);
- useLayoutEffect(() => paragraph.current.focus(), []);
- const next = lock.holders.find((holder) => BigInt(holder.token) > BigInt(previousHolder.token));
- return (h("p", { class: "outcome", role: "status", tabIndex: -1, ref: paragraph },
-  wasReleased ? "Released from " : "The lock was no longer held by ",
-  h(Text, { of: previousHolder.owner }),
-  ".",
-  " ",
-  next ? (h(Fragment, null,
-   h(Text, { of: next.owner }),
-   " now holds it.")) : lock.delay_left_ms ? (h(Fragment, null,
-   "It cannot be acquired for another ",
-   h(Duration, { ms: lock.delay_left_ms, at: fetchedAt, isCountdown: true }),
-   " (lock delay).")) : (!lock.holders.length && !lock.reservations && "It is now free.")));
-}
-function ForceReleaseDialog({ lock, holder, onDone, onClose, }) {
- const { namespace } = route.value;
- const next = lock.waiters.find((waiter) => !waiter.converts);
- const run = async (credential, reason) => {
-  const request = { namespace, name: lock.name, token: holder.token, reason };
-  onDone((await call("force-release", request, credential)).released);
- };
- const ownerName = h(Text, { of: holder.owner });
- const command = (reason) => (h(Command, { subcommand: "force-release", rest: `--reason ${shellQuote(reason || "…")} ${shellOperands(lock.name, holder.token)}` }));
- return (h(Dialog, { title: h(Fragment, null,
-   "Force-release ",
-   h(Text, { of: lock.name }),
-   ", held by ",
-   ownerName,
-   "?"), label: "Force release", reasonRecipient: ownerName, command: command, run: run, onClose: onClose },
-  h("ul", null,
-   h("li", null,
-    ownerName,
-    " loses the lock immediately. The client is not notified until its next request and may keep writing until then."),
-   h("li", null, next ? (h(Fragment, null,
-    h(Text, { of: next.owner }),
-    " is next in the queue.")) : ("The queue is empty, so the lock will be free.")))));
-}
-function LockDetails({ lock, fetchedAt, contended }) {
+function LockDetails({ lock, fetchedAt, isStale, contended }) {
  const [selected, select] = useState();
  const [result, setResult] = useState();
- const lastRenewalOf = useRenewals(lock.holders, fetchedAt);
  const { last_lost: lost } = lock;
- const done = (wasReleased) => {
-  setResult({ previousHolder: selected, wasReleased });
+ const done = (result) => {
+  setResult(result);
   refreshAll();
  };
  return (h(Fragment, null,
-  result && h(ForceReleaseOutcome, { key: result.previousHolder.token, result: result, lock: lock, fetchedAt: fetchedAt }),
+  result && h(ForceReleaseOutcome, { key: result.holder.token, result: result, lock: lock, fetchedAt: fetchedAt }),
   h("div", { key: result && lock.holders[0]?.token },
    h(NonShrinkingSection, null,
     lock.delay_left_ms > 0 && (h("p", { class: "warn" },
@@ -117,7 +76,7 @@ function LockDetails({ lock, fetchedAt, contended }) {
      reservation.token,
      ").",
      h("small", null, formatMode(reservation)))))),
-    h(ExpandableList, { of: lock.holders, count: lock.holder_count }, (holder) => (h(HolderCard, { key: holder.token, holder: holder, fetchedAt: fetchedAt, lastRenewal: lastRenewalOf(holder), onForceRelease: () => select(holder) })))),
+    h(ExpandableList, { of: lock.holders, count: lock.holder_count }, (holder) => (h(HolderCard, { key: holder.token, holder: holder, fetchedAt: fetchedAt, isStale: isStale, onForceRelease: () => select(holder) })))),
    h(NonShrinkingSection, null, lock.waiter_count > 0 && h(BlockingChain, { start: { lock, fetchedAt }, contended: contended })),
    h(NonShrinkingSection, null,
     h(Queue, { lock: lock, fetchedAt: fetchedAt })),
@@ -148,7 +107,7 @@ export function LockPanel({ namespace, name, contended }) {
     h(LockName, { lock: { namespace, name } })),
    h("a", { class: "close", href: href({ lock: "" }), "aria-label": "Close" }, "\u00D7")),
   h(StaleNotice, { fetchedAt: shown.lock ? shown.fetchedAt : 0, error: error }),
-  shown.lock ? h(LockDetails, { lock: shown.lock, fetchedAt: shown.fetchedAt, contended: contended }) : h(Placeholder, { error: error }),
+  shown.lock ? (h(LockDetails, { lock: shown.lock, fetchedAt: shown.fetchedAt, isStale: !!error, contended: contended })) : (h(Placeholder, { error: error })),
   shown.lock && h(LockHistory, { namespace: namespace, name: name }),
   shown.lock && h(Events, { namespace: namespace, name: name, onEvent: refresh }),
   h(Command, { subcommand: "get", rest: shellOperands(name) })));

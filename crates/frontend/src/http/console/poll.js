@@ -16,7 +16,8 @@ function describeError(error) {
   return UNREACHABLE_MESSAGE;
  return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
-export function usePoll(path, body, intervalMs) {
+export function usePoll(path, body, intervalMs, options = {}) {
+ const { heartbeatTimeoutMs } = options;
  const key = body ? JSON.stringify(body) : "";
  const token = readCredential.use();
  const [state, setState] = useState({ key, fetchedAt: 0 });
@@ -44,7 +45,7 @@ export function usePoll(path, body, intervalMs) {
    const startedAt = performance.now();
    let delayMs = intervalMs;
    try {
-    const data = await call(path, JSON.parse(key), token, controller.signal);
+    const data = await call(path, JSON.parse(key), token, controller.signal, heartbeatTimeoutMs);
     if (isObsolete())
      return;
     setState({ key, data, fetchedAt: performance.now() });
@@ -52,7 +53,8 @@ export function usePoll(path, body, intervalMs) {
     if (failures)
      refreshAll();
     failures = 0;
-    delayMs = Math.max(intervalMs, 9 * (performance.now() - startedAt));
+    if (!heartbeatTimeoutMs)
+     delayMs = Math.max(intervalMs, 9 * (performance.now() - startedAt));
    }
    catch (error) {
     if (isObsolete())

@@ -68,7 +68,10 @@ export function SessionsView() {
  };
  const run = async (credential) => {
   const response = await call("session/close", { session: selected.session }, credential);
-  setClosed({ owner: selected.owner, ended: response.grants_ended });
+  return { owner: selected.owner, ended: response.grants_ended };
+ };
+ const done = (result) => {
+  setClosed(result);
   refresh();
  };
  return (h("section", { class: "list", "aria-label": "Sessions" },
@@ -101,7 +104,7 @@ export function SessionsView() {
   selected && (h(Dialog, { title: h(Fragment, null,
     "Close the session of ",
     h(Text, { of: selected.owner }),
-    "?"), label: "Close session", command: () => h(Command, { subcommand: "session close", rest: selected.session }), run: run, onClose: () => select(undefined) },
+    "?"), label: "Close session", command: () => h(Command, { subcommand: "session close", rest: selected.session }), run: run, onDone: done, onClose: () => select(undefined) },
    h("ul", null,
     h("li", null,
      "This releases ",

@@ -17,11 +17,11 @@ export function Details({ of: details }) {
 const tickListeners = new Set();
 setInterval(() => document.hidden || tickListeners.forEach((tick) => tick()), 1_000);
 const EXTRAPOLATION_MS_MAX = 10_000;
-export function Duration({ ms, at, isCountdown, isLocal }) {
+export function Duration({ ms, at, isCountdown }) {
  const element = useRef(null);
  useLayoutEffect(() => {
   const tick = () => {
-   const elapsed = Math.min(performance.now() - at, isLocal ? Infinity : EXTRAPOLATION_MS_MAX);
+   const elapsed = Math.min(performance.now() - at, EXTRAPOLATION_MS_MAX);
    const text = formatDuration(isCountdown ? ms - elapsed : ms + elapsed);
    if (element.current && element.current.textContent !== text)
     element.current.textContent = text;

@@ -10,21 +10,31 @@ import { InNamespace } from "./scope.js";
 import { Command, Duration, Text } from "./text.js";
 import { escapeInvisible, formatDuration, formatNumber, pluralize } from "./words.js";
 export const useTracked = (runs) => usePoll("tracked", { namespace: namespaceFilter(route.use()), runs }, FAN_OUT_POLL_MS);
+const lastRunOf = ({ runs }) => runs.find(({ ended_unix_ms, reason }) => ended_unix_ms !== null && reason !== "converted" && reason !== "cancelled");
 function problemsOf(lock) {
  const problems = [
   lock.overdue && "overdue",
   lock.success_overdue && !lock.overdue && "no recent success",
   lock.held_too_long && "held too long",
   lock.waiting_too_long && "waiting too long",
-  lock.last_run_failed && (lock.runs[0]?.reason === "expired" ? "last run expired" : "last run failed"),
+  lock.last_run_failed && (lastRunOf(lock)?.reason === "expired" ? "last run expired" : "last run failed"),
  ];
  return problems.filter((problem) => problem !== false);
 }
 function State({ lock }) {
- const problems = problemsOf(lock);
- if (!problems.length)
-  return h("span", { class: lock.holders ? "badge good" : "badge dim" }, lock.holders ? "held" : "free");
- return h(Fragment, null, problems.map((problem) => [h("span", { class: "badge bad" }, problem), " "]));
+ const lastRun = lastRunOf(lock);
+ const hasResult = lock.last_run_failed || lock.last_run_succeeded;
+ return (h(Fragment, null,
+  h("p", { class: "last-run" },
+   problemsOf(lock).map((problem) => [h("span", { class: "badge bad" }, problem), " "]),
+   lock.last_run_succeeded && h("span", { class: "badge good" }, "last run succeeded"),
+   !hasResult && h("span", { class: "badge dim" }, lastRun ? "last outcome unknown" : "no outcome yet"),
+   lastRun && [" on ", h(Text, { of: lastRun.owner })]),
+  lock.holders > 0 && (h("p", { class: "current-run" },
+   h("span", { class: "badge running" }, "running"),
+   " on ",
+   h(Text, { of: lock.owner }),
+   lock.holders > 1 && ` and ${lock.holders - 1} more`))));
 }
 function Runs({ runs, nowUnixMs }) {
  const longestMs = Math.max(1, ...runs.map((run) => run.held_ms ?? 0));
@@ -46,13 +56,14 @@ export function TrackedCard({ tracked, limit }) {
  const { locks = [], patterns = [], now_unix_ms = 0 } = tracked.data ?? {};
  const failing = locks.filter((lock) => problemsOf(lock).length);
  const shown = [...failing, ...locks.filter((lock) => !problemsOf(lock).length)].slice(0, limit);
+ const unconfirmed = locks.filter((lock) => !lock.last_run_succeeded).length;
  const summary = failing.length ? (h("b", { class: "bad" },
   failing.length,
   " of ",
   locks.length,
   " ",
   failing.length > 1 ? "need" : "needs",
-  " attention")) : (locks.length > 0 && `${pluralize(locks.length, "lock")}, no problems`);
+  " attention")) : (locks.length > 0 && `${pluralize(locks.length, "lock")}, ${unconfirmed ? `${unconfirmed} without a known outcome` : "no problems"}`);
  const counters = limit
   ? []
   : [
@@ -65,9 +76,7 @@ export function TrackedCard({ tracked, limit }) {
   h("th", { scope: "row" },
    h(LockLink, { lock: lock })),
   h("td", null,
-   h(State, { lock: lock }),
-   " ",
-   !limit && lock.holders > 0 && h(Text, { of: lock.owner })),
+   h(State, { lock: lock })),
   h("td", null,
    h(Runs, { runs: lock.runs, nowUnixMs: now_unix_ms })),
   lock.last_granted_unix_ms === null ? (h("td", { class: "n dim" }, "no runs yet")) : (h("td", { class: "n", title: formatTimestamp(lock.last_granted_unix_ms, now_unix_ms) },
@@ -105,7 +114,7 @@ export function TrackedView() {
  const isAll = isAllNamespaces(route.use());
  return (h("section", { class: "list", "aria-label": "Tracked" },
   h(TrackedCard, { tracked: tracked }),
-  !!tracked.data?.locks.length && (h("p", { class: "note dim" }, "Each bar is a run, newest on the right, and its height is the hold time. A pale bar is still running, and a cross failed, expired or was force-released. A release without an exit status counts as a success.")),
+  !!tracked.data?.locks.length && (h("p", { class: "note dim" }, "Each bar is a run, newest on the right, and its height is the hold time. A solid bar succeeded, a pale one is still running, and a hollow one reported no result. A cross failed or lost its lock.")),
   !!tracked.data?.patterns.length && (h(Card, { title: "Patterns", poll: tracked },
    h("table", { class: "stacked" },
     h(Columns, { text: ["Name or prefix"], numeric: [...THRESHOLDS.map(([label]) => label), "Locks"] }),

@@ -2,6 +2,7 @@
 
 use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, TopJson, TrackedJson, TrendsJson, non_empty};
 use leasehold_proto::v1;
+use leasehold_state_machine::Role;
 use serde::Serialize;
 
 use super::fields::JsonFields;
@@ -17,6 +18,23 @@ struct LocksJson<'a> {
 struct SessionsJson<'a> {
     sessions: Vec<SessionJson<'a>>,
     next_page_token: Option<&'a str>,
+}
+
+#[derive(Debug, Serialize)]
+struct ClusterJson<'a> {
+    #[serde(flatten)]
+    status: StatusJson<'a>,
+    console: ConsoleJson,
+}
+
+/// Which node serves the console, who is signed in, and which credentials could authorize a force-release.
+#[derive(Debug, Serialize)]
+struct ConsoleJson {
+    node_id: u64,
+    principal: Option<String>,
+    requires_tokens: bool,
+    has_password: bool,
+    has_admin_token: bool,
 }
 
 impl RequestHandler<'_> {
@@ -97,6 +115,19 @@ impl RequestHandler<'_> {
         }
         self.calls.authorize_status(&self.client.identity)?;
         let status = self.calls.status_with_redis_rejections(&self.client.identity).await;
-        Ok(LabeledResponse::ok(&StatusJson::from(&status)))
+        let console = self.console_json(status.node_id);
+        Ok(LabeledResponse::ok(&ClusterJson { status: StatusJson::from(&status), console }))
+    }
+
+    fn console_json(&self, node_id: u64) -> ConsoleJson {
+        let state = self.calls.node().state();
+        let has_admin_token = state.access_entries().any(|entry| entry.role == Role::Admin && !entry.tokens.is_empty());
+        ConsoleJson {
+            node_id,
+            principal: self.client.identity.principal.map(|principal| state.principal_name(&principal).to_owned()),
+            requires_tokens: state.is_token_required(),
+            has_password: self.calls.options().console_password.is_some(),
+            has_admin_token,
+        }
     }
 }
