@@ -270,8 +270,6 @@ export class Credential extends Store<string> {
 
 /** Sent with every read once the user has signed in. */
 export const readCredential = new Credential("leasehold.read");
-/** Sent with force-release and session close requests. */
-export const adminCredential = new Credential("leasehold.admin");
 /** The reason why the user must sign in, or an empty string. */
 export const signInReason = new Store("");
 /** Whether the node rejects calls from this page's origin. */

@@ -1,4 +1,4 @@
-import { adminCredential, call, isOriginRejected, signInReason, readCredential, type Cluster, type Locks, type Tracked } from "./api.js";
+import { call, isOriginRejected, signInReason, type Cluster, type Locks, type Tracked } from "./api.js";
 import { ClusterContext } from "./card.js";
 import { ClusterView, Health, isVoid, OutageBanner } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
@@ -12,6 +12,7 @@ import { usePoll, type Poll } from "./poll.js";
 import { TopBlockers } from "./root.js";
 import { navigate, href, isAllNamespaces, namespaceFilter, namespacesOf, replaceRoute, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
+import { Account, SignInForm } from "./signin.js";
 import { TopView } from "./top.js";
 import { TrackedView } from "./tracked.js";
 import { escapeInvisible } from "./words.js";
@@ -19,27 +20,6 @@ import { escapeInvisible } from "./words.js";
 const POLL_MS = 3_000;
 /** A node reports the status even without a leader, and waits only briefly for its peers. */
 const STATUS_TIMEOUT_MS = 6_000;
-
-/** Prompts for an access token when the cluster requires one. */
-function SignInForm({ reason }: { reason: string }) {
-  const [token, setToken] = useState("");
-  const open = (event: Event) => {
-    event.preventDefault();
-    readCredential.save(token.trim());
-    signInReason.value = "";
-  };
-  return (
-    <form class="gate" onSubmit={open}>
-      <h2>Access token required</h2>
-      <p class="dim">{reason}</p>
-      <label>
-        <span>Access token (kept until you close this tab)</span>
-        <input type="password" required autofocus autocomplete="off" value={token} onInput={(e) => setToken(e.currentTarget.value)} />
-      </label>
-      <button>Sign in</button>
-    </form>
-  );
-}
 
 function OriginNotice() {
   return (
@@ -97,23 +77,6 @@ function SearchBox() {
   );
 }
 
-function SignOutButton() {
-  const credentials = [readCredential.use(), adminCredential.use()];
-  if (!credentials.some(Boolean)) return null;
-  const signOut = () => {
-    readCredential.save("");
-    adminCredential.save("");
-    // Reload without the fragment, to discard all loaded data and the names in the URL.
-    history.replaceState(null, "", location.pathname);
-    location.reload();
-  };
-  return (
-    <button type="button" class="sign-out" onClick={signOut}>
-      Sign out
-    </button>
-  );
-}
-
 /** Builds a key that remounts a component whenever one of the parts changes. */
 const keyOf = (...parts: string[]) => JSON.stringify(parts);
 
@@ -167,7 +130,7 @@ function App() {
         <Health cluster={cluster} />
         <NamespaceInput />
         <SearchBox />
-        {!reason && <SignOutButton />}
+        {!reason && <Account cluster={cluster.data} />}
         <nav aria-label="Views">
           {VIEWS.map(([name, title]) => (
             <a key={name} href={href({ view: name, lock: "" })} aria-current={name === view ? "page" : undefined}>

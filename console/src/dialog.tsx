@@ -1,4 +1,4 @@
-import { adminCredential, readCredential, ApiError, type ConsoleStatus } from "./api.js";
+import { readCredential, ApiError, type ConsoleStatus } from "./api.js";
 import { ClusterContext } from "./card.js";
 import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { Fragment, h, type ComponentChildren } from "./preact.js";
@@ -20,7 +20,7 @@ function MissingCredentialsNotice({ requiresTokens }: { requiresTokens: boolean 
           config file, and restart the node.
         </>
       )}{" "}
-      Until then, use the command line:
+      Until then, use the command line.
     </p>
   );
 }
@@ -30,9 +30,11 @@ interface DialogProps<T> {
   /** A description of the consequences. */
   children: ComponentChildren;
   /** Renders the equivalent CLI command. */
-  command: (reason: string) => ComponentChildren;
+  command?: (reason: string) => ComponentChildren;
   /** The label of the confirm button. */
   label: string;
+  /** Always prompts for a token, which the caller keeps. */
+  isSignIn?: boolean;
   /** The owner who will see the reason. If omitted, the dialog has no reason field. */
   reasonRecipient?: ComponentChildren;
   run: (credential: string, reason: string) => Promise<T>;
@@ -42,13 +44,13 @@ interface DialogProps<T> {
 }
 
 /** A confirmation dialog for a destructive action. Prompts for an admin credential if needed. */
-export function Dialog<T>({ title, children, command, label, reasonRecipient, run, onDone, onClose }: DialogProps<T>) {
+export function Dialog<T>({ title, children, command, label, isSignIn, reasonRecipient, run, onDone, onClose }: DialogProps<T>) {
   const status = useContext(ClusterContext)?.console;
   const isImpossible = !!status && lacksCredentials(status);
   const dialog = useRef<HTMLDialogElement>(null);
   const [reason, setReason] = useState("");
   const [secret, setSecret] = useState("");
-  const [needsSecret, setNeedsSecret] = useState(!adminCredential.value && !readCredential.value);
+  const [needsSecret, setNeedsSecret] = useState(isSignIn || !readCredential.value);
   const [error, setError] = useState("");
   const [isBusy, setBusy] = useState(false);
   useLayoutEffect(() => dialog.current!.showModal(), []);
@@ -61,12 +63,9 @@ export function Dialog<T>({ title, children, command, label, reasonRecipient, ru
     if (isBusy) return;
     setBusy(true);
     setError("");
-    const credential = secret.trim() || adminCredential.value || readCredential.value;
+    const credential = secret.trim() || readCredential.value;
     try {
       const result = await run(credential, reason.trim());
-      if (secret) adminCredential.save(credential);
-      // Use the admin credential for reads too, because it may have wider access.
-      if (secret && readCredential.value) readCredential.save(credential);
       dialog.current?.close();
       onDone(result);
     } catch (error) {
@@ -101,7 +100,7 @@ export function Dialog<T>({ title, children, command, label, reasonRecipient, ru
         )}
         {!isImpossible && needsSecret && (
           <label>
-            <span>Admin token or console password (kept until you close this tab)</span>
+            <span>{isSignIn ? "Admin token" : "Admin token or console password (used for this action only)"}</span>
             <input
               name="secret"
               type="password"
@@ -115,7 +114,7 @@ export function Dialog<T>({ title, children, command, label, reasonRecipient, ru
         {!isImpossible && needsSecret && isUnencrypted && (
           <p class="warn">This connection is not encrypted: anyone on the network path can read what you enter.</p>
         )}
-        {command(reason.trim())}
+        {command?.(reason.trim())}
         <p class="bad" role="alert">
           {error}
         </p>

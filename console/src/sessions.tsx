@@ -1,4 +1,4 @@
-import { call, signInReason, type Session } from "./api.js";
+import { call, type Session } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { useEffect, useState } from "./hooks.js";
 import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
@@ -7,6 +7,7 @@ import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { href, replaceRoute, route } from "./route.js";
 import { InNamespace } from "./scope.js";
+import { AdminSignInDialog } from "./signin.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -98,11 +99,6 @@ export function SessionsView() {
   const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
   const [selected, select] = useState<Session>();
   const [closed, setClosed] = useState<{ owner: string; ended: number }>();
-  const close = (session: Session) => {
-    // The node omits the session id if the user is not allowed to use it.
-    if (session.session) select(session);
-    else signInReason.value = "closing another client's session requires an admin token";
-  };
   const run = async (credential: string) => {
     const response = await call<{ grants_ended: number }>("session/close", { session: selected!.session }, credential);
     return { owner: selected!.owner, ended: response.grants_ended };
@@ -141,7 +137,7 @@ export function SessionsView() {
         </thead>
         <tbody>
           {rows.map(({ item, isRemoved }) => (
-            <SessionRow key={key(item)} session={item} fetchedAt={fetchedAt} isRemoved={isRemoved} onClose={() => close(item)} />
+            <SessionRow key={key(item)} session={item} fetchedAt={fetchedAt} isRemoved={isRemoved} onClose={() => select(item)} />
           ))}
         </tbody>
       </table>
@@ -154,7 +150,9 @@ export function SessionsView() {
       )}
       <Pagination pages={pages} next={data?.next_page_token} onChange={setPages} />
       <Command subcommand="session ls" />
-      {selected && (
+      {/* The node omits the session id if the user is not allowed to use it. */}
+      {selected && !selected.session && <AdminSignInDialog onClose={() => select(undefined)} />}
+      {selected?.session && (
         <Dialog
           title={
             <>

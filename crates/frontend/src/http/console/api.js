@@ -21,7 +21,6 @@ export class Credential extends Store {
  }
 }
 export const readCredential = new Credential("leasehold.read");
-export const adminCredential = new Credential("leasehold.admin");
 export const signInReason = new Store("");
 export const isOriginRejected = new Store(false);
 const CREDENTIAL_MESSAGES = new Map([

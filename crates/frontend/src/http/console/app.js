@@ -1,5 +1,5 @@
 // @generated from console/src by console/build.js. Do not edit.
-import { adminCredential, call, isOriginRejected, signInReason, readCredential } from "./api.js";
+import { call, isOriginRejected, signInReason } from "./api.js";
 import { ClusterContext } from "./card.js";
 import { ClusterView, Health, isVoid, OutageBanner } from "./cluster.js";
 import { useEffect, useState } from "./hooks.js";
@@ -13,26 +13,12 @@ import { usePoll } from "./poll.js";
 import { TopBlockers } from "./root.js";
 import { navigate, href, isAllNamespaces, namespaceFilter, namespacesOf, replaceRoute, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
+import { Account, SignInForm } from "./signin.js";
 import { TopView } from "./top.js";
 import { TrackedView } from "./tracked.js";
 import { escapeInvisible } from "./words.js";
 const POLL_MS = 3_000;
 const STATUS_TIMEOUT_MS = 6_000;
-function SignInForm({ reason }) {
- const [token, setToken] = useState("");
- const open = (event) => {
-  event.preventDefault();
-  readCredential.save(token.trim());
-  signInReason.value = "";
- };
- return (h("form", { class: "gate", onSubmit: open },
-  h("h2", null, "Access token required"),
-  h("p", { class: "dim" }, reason),
-  h("label", null,
-   h("span", null, "Access token (kept until you close this tab)"),
-   h("input", { type: "password", required: true, autofocus: true, autocomplete: "off", value: token, onInput: (e) => setToken(e.currentTarget.value) })),
-  h("button", null, "Sign in")));
-}
 function OriginNotice() {
  return (h("main", null,
   h("section", { class: "gate", role: "alert" },
@@ -72,18 +58,6 @@ function SearchBox() {
   h("input", { id: "find", type: "search", placeholder: "Lock name prefix", "aria-label": "Find locks by name prefix", autocomplete: "off", spellcheck: false, maxLength: 512, value: text, onInput: (e) => setText(e.currentTarget.value) }),
   h("kbd", null, "/")));
 }
-function SignOutButton() {
- const credentials = [readCredential.use(), adminCredential.use()];
- if (!credentials.some(Boolean))
-  return null;
- const signOut = () => {
-  readCredential.save("");
-  adminCredential.save("");
-  history.replaceState(null, "", location.pathname);
-  location.reload();
- };
- return (h("button", { type: "button", class: "sign-out", onClick: signOut }, "Sign out"));
-}
 const keyOf = (...parts) => JSON.stringify(parts);
 function MainView({ cluster }) {
  const current = route.use();
@@ -110,7 +84,7 @@ function App() {
    h(Health, { cluster: cluster }),
    h(NamespaceInput, null),
    h(SearchBox, null),
-   !reason && h(SignOutButton, null),
+   !reason && h(Account, { cluster: cluster.data }),
    h("nav", { "aria-label": "Views" }, VIEWS.map(([name, title]) => (h("a", { key: name, href: href({ view: name, lock: "" }), "aria-current": name === view ? "page" : undefined }, title))))),
   h(OutageBanner, { cluster: cluster }),
   reason ? (h("main", null,

@@ -1,5 +1,5 @@
 // @generated from console/src by console/build.js. Do not edit.
-import { adminCredential, readCredential, ApiError } from "./api.js";
+import { readCredential, ApiError } from "./api.js";
 import { ClusterContext } from "./card.js";
 import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
@@ -16,15 +16,15 @@ function MissingCredentialsNotice({ requiresTokens }) {
    h("code", null, "console-password-file = \"FILE\""),
    " to the node's config file, and restart the node.")),
   " ",
-  "Until then, use the command line:"));
+  "Until then, use the command line."));
 }
-export function Dialog({ title, children, command, label, reasonRecipient, run, onDone, onClose }) {
+export function Dialog({ title, children, command, label, isSignIn, reasonRecipient, run, onDone, onClose }) {
  const status = useContext(ClusterContext)?.console;
  const isImpossible = !!status && lacksCredentials(status);
  const dialog = useRef(null);
  const [reason, setReason] = useState("");
  const [secret, setSecret] = useState("");
- const [needsSecret, setNeedsSecret] = useState(!adminCredential.value && !readCredential.value);
+ const [needsSecret, setNeedsSecret] = useState(isSignIn || !readCredential.value);
  const [error, setError] = useState("");
  const [isBusy, setBusy] = useState(false);
  useLayoutEffect(() => dialog.current.showModal(), []);
@@ -38,13 +38,9 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
    return;
   setBusy(true);
   setError("");
-  const credential = secret.trim() || adminCredential.value || readCredential.value;
+  const credential = secret.trim() || readCredential.value;
   try {
    const result = await run(credential, reason.trim());
-   if (secret)
-    adminCredential.save(credential);
-   if (secret && readCredential.value)
-    readCredential.save(credential);
    dialog.current?.close();
    onDone(result);
   }
@@ -72,10 +68,10 @@ export function Dialog({ title, children, command, label, reasonRecipient, run, 
      ")"),
     h("input", { name: "reason", required: true, autofocus: true, pattern: ".*\\S.*", maxLength: 500, autocomplete: "off", value: reason, onInput: (e) => setReason(e.currentTarget.value) }))),
    !isImpossible && needsSecret && (h("label", null,
-    h("span", null, "Admin token or console password (kept until you close this tab)"),
+    h("span", null, isSignIn ? "Admin token" : "Admin token or console password (used for this action only)"),
     h("input", { name: "secret", type: "password", required: true, autocomplete: "off", value: secret, onInput: (e) => setSecret(e.currentTarget.value) }))),
    !isImpossible && needsSecret && isUnencrypted && (h("p", { class: "warn" }, "This connection is not encrypted: anyone on the network path can read what you enter.")),
-   command(reason.trim()),
+   command?.(reason.trim()),
    h("p", { class: "bad", role: "alert" }, error),
    h("footer", null,
     h("button", { type: "button", onClick: () => dialog.current.close() }, "Cancel"),

@@ -1,5 +1,5 @@
 // @generated from console/src by console/build.js. Do not edit.
-import { call, signInReason } from "./api.js";
+import { call } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { useEffect, useState } from "./hooks.js";
 import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
@@ -8,6 +8,7 @@ import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { href, replaceRoute, route } from "./route.js";
 import { InNamespace } from "./scope.js";
+import { AdminSignInDialog } from "./signin.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
 import { pluralize } from "./words.js";
@@ -60,12 +61,6 @@ export function SessionsView() {
  const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
  const [selected, select] = useState();
  const [closed, setClosed] = useState();
- const close = (session) => {
-  if (session.session)
-   select(session);
-  else
-   signInReason.value = "closing another client's session requires an admin token";
- };
  const run = async (credential) => {
   const response = await call("session/close", { session: selected.session }, credential);
   return { owner: selected.owner, ended: response.grants_ended };
@@ -93,7 +88,7 @@ export function SessionsView() {
      h("th", { scope: "col", class: "n for" }, "Open for"),
      h("th", { scope: "col", class: "n for" }, "Expires in"),
      h("td", null))),
-   h("tbody", null, rows.map(({ item, isRemoved }) => (h(SessionRow, { key: key(item), session: item, fetchedAt: fetchedAt, isRemoved: isRemoved, onClose: () => close(item) }))))),
+   h("tbody", null, rows.map(({ item, isRemoved }) => (h(SessionRow, { key: key(item), session: item, fetchedAt: fetchedAt, isRemoved: isRemoved, onClose: () => select(item) }))))),
   !data && h(Placeholder, { error: error }),
   data && !rows.length && (h("p", { class: "empty" },
    "No open sessions",
@@ -101,7 +96,8 @@ export function SessionsView() {
    ". HTTP and Redis clients hold locks without a session.")),
   h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),
   h(Command, { subcommand: "session ls" }),
-  selected && (h(Dialog, { title: h(Fragment, null,
+  selected && !selected.session && h(AdminSignInDialog, { onClose: () => select(undefined) }),
+  selected?.session && (h(Dialog, { title: h(Fragment, null,
     "Close the session of ",
     h(Text, { of: selected.owner }),
     "?"), label: "Close session", command: () => h(Command, { subcommand: "session close", rest: selected.session }), run: run, onDone: done, onClose: () => select(undefined) },
