@@ -1,7 +1,8 @@
-import { call, isOriginRejected, signInReason, type Cluster, type Locks, type Tracked } from "./api.js";
+import { isOriginRejected, signInReason, type Cluster, type Locks } from "./api.js";
 import { ClusterContext } from "./card.js";
 import { ClusterView, Health, isVoid, OutageBanner } from "./cluster.js";
-import { useEffect, useState } from "./hooks.js";
+import { SearchBox } from "./find.js";
+import { useEffect } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
 import { LockPanel } from "./lock.js";
@@ -10,7 +11,7 @@ import { Overview } from "./overview.js";
 import { h, render } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
 import { TopBlockers } from "./root.js";
-import { navigate, href, isAllNamespaces, namespaceFilter, namespacesOf, replaceRoute, route } from "./route.js";
+import { href, namespaceFilter, namespacesOf, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
 import { Account, SignInForm } from "./signin.js";
 import { TopView } from "./top.js";
@@ -31,49 +32,6 @@ function OriginNotice() {
         <p class="dim">Or open the node by its IP address. A proxy must pass on the Host header.</p>
       </section>
     </main>
-  );
-}
-
-/** Returns the namespace in which to open the lock `name`, preferring the current one. */
-async function findNamespace(name: string): Promise<string> {
-  const { namespace } = route.value;
-  if (!isAllNamespaces(route.value)) return namespace;
-  // Ignore errors here, because the detail panel reports them.
-  const results = await Promise.allSettled([call<Locks>("locks", { all_namespaces: true, prefix: name }), call<Tracked>("tracked", {})]);
-  const locks = results.flatMap((result) => (result.status === "fulfilled" ? [...result.value.locks] : []));
-  const found = locks.filter((lock) => lock.name === name).map((lock) => lock.namespace);
-  return found.includes(namespace) ? namespace : (found[0] ?? namespace);
-}
-
-/** Filters locks by name prefix. Enter opens the lock with exactly that name, even if it is not held. */
-function SearchBox() {
-  const { view, find } = route.use();
-  const [text, setText] = useState(find);
-  useEffect(() => setText(find), [find]);
-  useEffect(() => {
-    if (text === find) return;
-    const timer = setTimeout(() => replaceRoute({ find: text, ...(view !== "waits" && { view: "locks" as const }) }), 150);
-    return () => clearTimeout(timer);
-  }, [text]);
-  const open = async (event: Event) => {
-    event.preventDefault();
-    if (text) navigate({ namespace: await findNamespace(text), lock: text });
-  };
-  return (
-    <form role="search" onSubmit={open}>
-      <input
-        id="find"
-        type="search"
-        placeholder="Lock name prefix"
-        aria-label="Find locks by name prefix"
-        autocomplete="off"
-        spellcheck={false}
-        maxLength={512}
-        value={text}
-        onInput={(e) => setText(e.currentTarget.value)}
-      />
-      <kbd>/</kbd>
-    </form>
   );
 }
 

@@ -159,6 +159,13 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
         </tbody>
       </table>
       {!rows.length && <EmptyList isLoaded={!!data} isContendedView={isContendedView} find={find} error={error} />}
+      {data && find && !data.locks.some((lock) => lock.name === find) && (
+        <p class="note others">
+          <a href={href({ lock: find })}>
+            Open the lock named exactly <Text of={find} />
+          </a>
+        </p>
+      )}
       <Pagination pages={pages} next={data?.next_page_token} onChange={setPages} />
       <Command subcommand="ls" rest={rest} isClusterWide={isAll} />
     </section>
@@ -209,12 +216,6 @@ function EmptyList({
       {isContendedView ? `No contended locks${qualifier}` : `No locks${qualifier} have holders or waiters`}
       <InNamespace />.{namespace && <OtherNamespaces namespace={namespace} prefix={find} isContendedOnly={isContendedView} />}
       {isContendedView && <a href={href({ view: "locks" })}>Show all locks</a>}
-      {find && (
-        <>
-          {" "}
-          Press Enter to open the lock <Text of={find} />.
-        </>
-      )}
     </p>
   );
 }

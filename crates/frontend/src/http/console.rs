@@ -27,10 +27,10 @@ const INDEX_HTML: &str = include_str!("console/index.html");
 
 /// The files that the page loads, as pairs of name and content.
 const ASSETS: &[(&str, &str)] = embed_assets! {
-    "api.js" "app.js" "card.js" "cell.js" "chain.js" "cluster.js" "dialog.js" "events.js" "force.js" "history.js"
-    "holder.js" "hooks.js" "icon.svg" "keys.js" "list.js" "lock.js" "namespaces.js" "overview.js" "plot.js" "poll.js"
-    "preact.js" "rejections.js" "root.js" "route.js" "scope.js" "search.js" "sessions.js" "signin.js" "steady.js"
-    "style.css" "text.js" "top.js" "tracked.js" "trends.js" "words.js"
+    "api.js" "app.js" "card.js" "cell.js" "chain.js" "cluster.js" "dialog.js" "events.js" "find.js" "force.js"
+    "history.js" "holder.js" "hooks.js" "icon.svg" "keys.js" "list.js" "lock.js" "namespaces.js" "overview.js" "plot.js"
+    "poll.js" "preact.js" "rejections.js" "root.js" "route.js" "scope.js" "search.js" "sessions.js" "signin.js"
+    "steady.js" "style.css" "text.js" "top.js" "tracked.js" "trends.js" "words.js"
 };
 
 /// Routes `/` to the page and `/console/` to its assets.

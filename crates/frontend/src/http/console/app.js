@@ -1,8 +1,9 @@
 // @generated from console/src by console/build.js. Do not edit.
-import { call, isOriginRejected, signInReason } from "./api.js";
+import { isOriginRejected, signInReason } from "./api.js";
 import { ClusterContext } from "./card.js";
 import { ClusterView, Health, isVoid, OutageBanner } from "./cluster.js";
-import { useEffect, useState } from "./hooks.js";
+import { SearchBox } from "./find.js";
+import { useEffect } from "./hooks.js";
 import { KeyboardShortcuts, VIEWS } from "./keys.js";
 import { LockList, PAGE_SIZE } from "./list.js";
 import { LockPanel } from "./lock.js";
@@ -11,7 +12,7 @@ import { Overview } from "./overview.js";
 import { h, render } from "./preact.js";
 import { usePoll } from "./poll.js";
 import { TopBlockers } from "./root.js";
-import { navigate, href, isAllNamespaces, namespaceFilter, namespacesOf, replaceRoute, route } from "./route.js";
+import { href, namespaceFilter, namespacesOf, route } from "./route.js";
 import { SessionsView } from "./sessions.js";
 import { Account, SignInForm } from "./signin.js";
 import { TopView } from "./top.js";
@@ -29,34 +30,6 @@ function OriginNotice() {
     location.origin,
     "\""),
    h("p", { class: "dim" }, "Or open the node by its IP address. A proxy must pass on the Host header."))));
-}
-async function findNamespace(name) {
- const { namespace } = route.value;
- if (!isAllNamespaces(route.value))
-  return namespace;
- const results = await Promise.allSettled([call("locks", { all_namespaces: true, prefix: name }), call("tracked", {})]);
- const locks = results.flatMap((result) => (result.status === "fulfilled" ? [...result.value.locks] : []));
- const found = locks.filter((lock) => lock.name === name).map((lock) => lock.namespace);
- return found.includes(namespace) ? namespace : (found[0] ?? namespace);
-}
-function SearchBox() {
- const { view, find } = route.use();
- const [text, setText] = useState(find);
- useEffect(() => setText(find), [find]);
- useEffect(() => {
-  if (text === find)
-   return;
-  const timer = setTimeout(() => replaceRoute({ find: text, ...(view !== "waits" && { view: "locks" }) }), 150);
-  return () => clearTimeout(timer);
- }, [text]);
- const open = async (event) => {
-  event.preventDefault();
-  if (text)
-   navigate({ namespace: await findNamespace(text), lock: text });
- };
- return (h("form", { role: "search", onSubmit: open },
-  h("input", { id: "find", type: "search", placeholder: "Lock name prefix", "aria-label": "Find locks by name prefix", autocomplete: "off", spellcheck: false, maxLength: 512, value: text, onInput: (e) => setText(e.currentTarget.value) }),
-  h("kbd", null, "/")));
 }
 const keyOf = (...parts) => JSON.stringify(parts);
 function MainView({ cluster }) {

@@ -105,6 +105,10 @@ export function LockList({ contended }) {
      h("th", { scope: "col", class: "n wait" }, "Longest wait"))),
    h("tbody", null, rows.map(({ item, isRemoved }, index) => (h(LockRow, { key: lockId(item), lock: item, fetchedAt: fetchedAt, isRemoved: isRemoved, isFirst: !index, root: isRemoved ? undefined : root(item) }))))),
   !rows.length && h(EmptyList, { isLoaded: !!data, isContendedView: isContendedView, find: find, error: error }),
+  data && find && !data.locks.some((lock) => lock.name === find) && (h("p", { class: "note others" },
+   h("a", { href: href({ lock: find }) },
+    "Open the lock named exactly ",
+    h(Text, { of: find })))),
   h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),
   h(Command, { subcommand: "ls", rest: rest, isClusterWide: isAll })));
 }
@@ -128,10 +132,5 @@ function EmptyList({ isLoaded, isContendedView, find, error, }) {
   h(InNamespace, null),
   ".",
   namespace && h(OtherNamespaces, { namespace: namespace, prefix: find, isContendedOnly: isContendedView }),
-  isContendedView && h("a", { href: href({ view: "locks" }) }, "Show all locks"),
-  find && (h(Fragment, null,
-   " ",
-   "Press Enter to open the lock ",
-   h(Text, { of: find }),
-   "."))));
+  isContendedView && h("a", { href: href({ view: "locks" }) }, "Show all locks")));
 }
