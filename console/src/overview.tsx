@@ -1,23 +1,22 @@
 // The first page: which locks are contended, which are held longest, whether the jobs ran, and where the load comes from.
 
-import type { Lock, LockKey, Locks, Top, Tracked } from "./api.js";
+import { call, type Lock, type LockKey, type Locks, type Top, type Tracked } from "./api.js";
 import { Card, Columns, LockLink, MissingNodes } from "./card.js";
 import { lockId } from "./chain.js";
 import { longestWait } from "./list.js";
 import { h } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
-import { isAllNamespaces, namespacesOf, route } from "./route.js";
+import { namespacesOf, route } from "./route.js";
 import { InNamespace } from "./scope.js";
 import { useStableRows } from "./steady.js";
-import { Command, Duration, Text } from "./text.js";
+import { Duration, Text } from "./text.js";
 import { TopTable, useTop } from "./top.js";
 import { TrackedCard, useTracked } from "./tracked.js";
 import { TrendCharts } from "./trends.js";
 import { formatNumber, pluralize } from "./words.js";
 
 const ROWS = 5;
-/** The API cannot sort by hold time, so the page sorts this many locks itself. */
-const HELD_PAGE_SIZE = 500;
+const HELD_PAGE_SIZE = 1_000;
 const HELD_POLL_MS = 10_000;
 
 /** Locks with waiters come first. The top list adds those that are contended by try-locks, which never queue. */
@@ -77,25 +76,44 @@ interface HeldLock extends LockKey {
   fetchedAt: number;
 }
 
-function oldestHolders({ data, fetchedAt }: Poll<Locks>): HeldLock[] {
+const acquiredAt = (lock: HeldLock) => lock.fetchedAt - lock.held_ms;
+
+function oldestHolders(locks: Lock[], fetchedAt: number): HeldLock[] {
   const oldest = ({ namespace, name, holders }: Lock) => holders.slice(0, 1).map((holder) => ({ ...holder, namespace, name, fetchedAt }));
-  return data?.locks.flatMap(oldest) ?? [];
+  return locks.flatMap(oldest);
+}
+
+interface LongestHeld {
+  locks: HeldLock[];
+  heldCount: number;
+}
+
+/** Reads every page, because the API cannot sort by hold time. `usePoll` spaces these scans in proportion to their duration. */
+async function scanLongestHeld(path: string, body: object, credential?: string, signal?: AbortSignal): Promise<LongestHeld> {
+  const result: LongestHeld = { locks: [], heldCount: 0 };
+  for (let token: string | null = ""; token !== null; ) {
+    const page: Locks = await call<Locks>(path, { ...body, page_token: token }, credential, signal);
+    const held = oldestHolders(page.locks, performance.now());
+    result.heldCount += held.length;
+    result.locks = [...result.locks, ...held].sort((a, b) => acquiredAt(a) - acquiredAt(b)).slice(0, ROWS);
+    token = page.next_page_token || null;
+  }
+  return result;
 }
 
 function LongestHeldCard({ contended, tracked }: { contended: Poll<Locks>; tracked: Poll<Tracked> }) {
-  const listed = usePoll<Locks>("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS);
+  const listed = usePoll("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS, { load: scanLongestHeld });
   const trackedHeld = (tracked.data?.locks ?? []).filter((lock) => lock.holders).map((lock) => ({ ...lock, fetchedAt: tracked.fetchedAt }));
   const tooLong = new Set(trackedHeld.filter((lock) => lock.held_too_long).map(lockId));
   // The newest response for a lock replaces the others.
-  const candidates = [...oldestHolders(listed), ...oldestHolders(contended), ...trackedHeld].sort((a, b) => a.fetchedAt - b.fetchedAt);
+  const contendedHeld = oldestHolders(contended.data?.locks ?? [], contended.fetchedAt);
+  const candidates = [...(listed.data?.locks ?? []), ...contendedHeld, ...trackedHeld].sort((a, b) => a.fetchedAt - b.fetchedAt);
   const isTooLong = (lock: HeldLock) => tooLong.has(lockId(lock));
-  const acquiredAt = (lock: HeldLock) => lock.fetchedAt - lock.held_ms;
   const held = [...new Map(candidates.map((lock) => [lockId(lock), lock])).values()];
   held.sort((a, b) => +isTooLong(b) - +isTooLong(a) || acquiredAt(a) - acquiredAt(b));
   const { rows, interactionHandlers } = useStableRows(held.slice(0, ROWS), lockId, listed.queryKey);
-  const isAll = isAllNamespaces(route.value);
-  const isPartial = !!listed.data?.next_page_token;
-  const summary = tooLong.size ? <b class="bad">{tooLong.size} held too long</b> : !isPartial && `${pluralize(held.length, "lock")} held`;
+  const heldCount = Math.max(listed.data?.heldCount ?? 0, held.length);
+  const summary = tooLong.size ? <b class="bad">{tooLong.size} held too long</b> : `${pluralize(heldCount, "lock")} held`;
   return (
     <Card title="Longest held" poll={listed} summary={summary} more="locks">
       {rows.length ? (
@@ -123,10 +141,6 @@ function LongestHeldCard({ contended, tracked }: { contended: Poll<Locks>; track
           <InNamespace />.
         </p>
       )}
-      {isPartial && (
-        <p class="note dim">Based on tracked locks, the longest waits and the first {listed.data?.locks.length} locks by name.</p>
-      )}
-      {isPartial && <Command subcommand="ls" rest={`${isAll ? "-A " : ""}--held-longer-than 1h`} isClusterWide={isAll} />}
     </Card>
   );
 }

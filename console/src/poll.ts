@@ -40,7 +40,9 @@ function describeError(error: unknown): string {
   return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
 
-interface PollOptions {
+interface PollOptions<T> {
+  /** Replaces the single request, for a result that takes several. */
+  load?: typeof call<T>;
   /** Detects an unresponsive node: a request fails after this time, and a slow response does not delay the next request. */
   heartbeatTimeoutMs?: number;
 }
@@ -49,8 +51,8 @@ interface PollOptions {
  * Polls an endpoint while the page is visible. Does nothing if `body` is undefined. The last response is kept, however old, until a new one
  * arrives, the query changes or a sign-in is required.
  */
-export function usePoll<T extends object>(path: string, body: object | undefined, intervalMs: number, options: PollOptions = {}): Poll<T> {
-  const { heartbeatTimeoutMs } = options;
+export function usePoll<T extends object>(path: string, body: object | undefined, intervalMs: number, options: PollOptions<T> = {}): Poll<T> {
+  const { load = call<T>, heartbeatTimeoutMs } = options;
   const key = body ? JSON.stringify(body) : "";
   const token = readCredential.use();
   const [state, setState] = useState<PollState<T>>({ key, fetchedAt: 0 });
@@ -76,7 +78,7 @@ export function usePoll<T extends object>(path: string, body: object | undefined
       const startedAt = performance.now();
       let delayMs = intervalMs;
       try {
-        const data = await call<T>(path, JSON.parse(key), token, controller.signal, heartbeatTimeoutMs);
+        const data = await load(path, JSON.parse(key), token, controller.signal, heartbeatTimeoutMs);
         if (isObsolete()) return;
         setState({ key, data, fetchedAt: performance.now() });
         recordNamespaces(data);

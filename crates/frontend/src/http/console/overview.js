@@ -1,19 +1,20 @@
 // @generated from console/src by console/build.js. Do not edit.
+import { call } from "./api.js";
 import { Card, Columns, LockLink, MissingNodes } from "./card.js";
 import { lockId } from "./chain.js";
 import { longestWait } from "./list.js";
 import { h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { isAllNamespaces, namespacesOf, route } from "./route.js";
+import { namespacesOf, route } from "./route.js";
 import { InNamespace } from "./scope.js";
 import { useStableRows } from "./steady.js";
-import { Command, Duration, Text } from "./text.js";
+import { Duration, Text } from "./text.js";
 import { TopTable, useTop } from "./top.js";
 import { TrackedCard, useTracked } from "./tracked.js";
 import { TrendCharts } from "./trends.js";
 import { formatNumber, pluralize } from "./words.js";
 const ROWS = 5;
-const HELD_PAGE_SIZE = 500;
+const HELD_PAGE_SIZE = 1_000;
 const HELD_POLL_MS = 10_000;
 function ContendedCard({ contended, top }) {
  const queued = new Map(contended.data?.locks.map((lock) => [lockId(lock), lock]));
@@ -40,45 +41,50 @@ function ContendedCard({ contended, top }) {
   h(InNamespace, null),
   "."))));
 }
-function oldestHolders({ data, fetchedAt }) {
+const acquiredAt = (lock) => lock.fetchedAt - lock.held_ms;
+function oldestHolders(locks, fetchedAt) {
  const oldest = ({ namespace, name, holders }) => holders.slice(0, 1).map((holder) => ({ ...holder, namespace, name, fetchedAt }));
- return data?.locks.flatMap(oldest) ?? [];
+ return locks.flatMap(oldest);
+}
+async function scanLongestHeld(path, body, credential, signal) {
+ const result = { locks: [], heldCount: 0 };
+ for (let token = ""; token !== null;) {
+  const page = await call(path, { ...body, page_token: token }, credential, signal);
+  const held = oldestHolders(page.locks, performance.now());
+  result.heldCount += held.length;
+  result.locks = [...result.locks, ...held].sort((a, b) => acquiredAt(a) - acquiredAt(b)).slice(0, ROWS);
+  token = page.next_page_token || null;
+ }
+ return result;
 }
 function LongestHeldCard({ contended, tracked }) {
- const listed = usePoll("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS);
+ const listed = usePoll("locks", { ...namespacesOf(route.use()), page_size: HELD_PAGE_SIZE }, HELD_POLL_MS, { load: scanLongestHeld });
  const trackedHeld = (tracked.data?.locks ?? []).filter((lock) => lock.holders).map((lock) => ({ ...lock, fetchedAt: tracked.fetchedAt }));
  const tooLong = new Set(trackedHeld.filter((lock) => lock.held_too_long).map(lockId));
- const candidates = [...oldestHolders(listed), ...oldestHolders(contended), ...trackedHeld].sort((a, b) => a.fetchedAt - b.fetchedAt);
+ const contendedHeld = oldestHolders(contended.data?.locks ?? [], contended.fetchedAt);
+ const candidates = [...(listed.data?.locks ?? []), ...contendedHeld, ...trackedHeld].sort((a, b) => a.fetchedAt - b.fetchedAt);
  const isTooLong = (lock) => tooLong.has(lockId(lock));
- const acquiredAt = (lock) => lock.fetchedAt - lock.held_ms;
  const held = [...new Map(candidates.map((lock) => [lockId(lock), lock])).values()];
  held.sort((a, b) => +isTooLong(b) - +isTooLong(a) || acquiredAt(a) - acquiredAt(b));
  const { rows, interactionHandlers } = useStableRows(held.slice(0, ROWS), lockId, listed.queryKey);
- const isAll = isAllNamespaces(route.value);
- const isPartial = !!listed.data?.next_page_token;
+ const heldCount = Math.max(listed.data?.heldCount ?? 0, held.length);
  const summary = tooLong.size ? h("b", { class: "bad" },
   tooLong.size,
-  " held too long") : !isPartial && `${pluralize(held.length, "lock")} held`;
- return (h(Card, { title: "Longest held", poll: listed, summary: summary, more: "locks" },
-  rows.length ? (h("table", { class: "stacked", ...interactionHandlers },
-   h(Columns, { text: ["Lock", "Held by"], numeric: ["Held for"] }),
-   h("tbody", null, rows.slice(0, ROWS).map(({ item: lock, isRemoved }) => (h("tr", { key: lockId(lock), class: isRemoved ? "gone" : "" },
-    h("th", { scope: "row" },
-     h(LockLink, { lock: lock }),
-     " ",
-     isTooLong(lock) && h("span", { class: "badge bad" }, "too long")),
-    h("td", null,
-     h(Text, { of: lock.owner })),
-    h("td", { class: isTooLong(lock) ? "n bad" : "n" },
-     h(Duration, { ms: lock.held_ms, at: lock.fetchedAt })))))))) : (h("p", { class: "empty" },
-   "No locks are held",
-   h(InNamespace, null),
-   ".")),
-  isPartial && (h("p", { class: "note dim" },
-   "Based on tracked locks, the longest waits and the first ",
-   listed.data?.locks.length,
-   " locks by name.")),
-  isPartial && h(Command, { subcommand: "ls", rest: `${isAll ? "-A " : ""}--held-longer-than 1h`, isClusterWide: isAll })));
+  " held too long") : `${pluralize(heldCount, "lock")} held`;
+ return (h(Card, { title: "Longest held", poll: listed, summary: summary, more: "locks" }, rows.length ? (h("table", { class: "stacked", ...interactionHandlers },
+  h(Columns, { text: ["Lock", "Held by"], numeric: ["Held for"] }),
+  h("tbody", null, rows.slice(0, ROWS).map(({ item: lock, isRemoved }) => (h("tr", { key: lockId(lock), class: isRemoved ? "gone" : "" },
+   h("th", { scope: "row" },
+    h(LockLink, { lock: lock }),
+    " ",
+    isTooLong(lock) && h("span", { class: "badge bad" }, "too long")),
+   h("td", null,
+    h(Text, { of: lock.owner })),
+   h("td", { class: isTooLong(lock) ? "n bad" : "n" },
+    h(Duration, { ms: lock.held_ms, at: lock.fetchedAt })))))))) : (h("p", { class: "empty" },
+  "No locks are held",
+  h(InNamespace, null),
+  "."))));
 }
 export function Overview({ contended }) {
  const top = useTop();

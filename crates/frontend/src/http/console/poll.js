@@ -17,7 +17,7 @@ function describeError(error) {
  return error.reason === "ACCESS_DENIED" ? ACCESS_DENIED_MESSAGE : error.message;
 }
 export function usePoll(path, body, intervalMs, options = {}) {
- const { heartbeatTimeoutMs } = options;
+ const { load = call, heartbeatTimeoutMs } = options;
  const key = body ? JSON.stringify(body) : "";
  const token = readCredential.use();
  const [state, setState] = useState({ key, fetchedAt: 0 });
@@ -45,7 +45,7 @@ export function usePoll(path, body, intervalMs, options = {}) {
    const startedAt = performance.now();
    let delayMs = intervalMs;
    try {
-    const data = await call(path, JSON.parse(key), token, controller.signal, heartbeatTimeoutMs);
+    const data = await load(path, JSON.parse(key), token, controller.signal, heartbeatTimeoutMs);
     if (isObsolete())
      return;
     setState({ key, data, fetchedAt: performance.now() });
