@@ -4,6 +4,7 @@ import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { Fragment, h, type ComponentChildren } from "./preact.js";
 
 const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
+const REASON_BYTES_MAX = 512;
 
 /** Returns whether the node would reject every credential. */
 const lacksCredentials = (status: ConsoleStatus) => !status.has_admin_token && (status.requires_tokens || !status.has_password);
@@ -58,6 +59,11 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
     // Focus the credential field when it appears, unless the reason is still missing.
     if (needsSecret && (reason || !reasonRecipient)) dialog.current!.querySelector<HTMLElement>("[name=secret]")?.focus();
   }, [needsSecret]);
+  const editReason = (input: HTMLInputElement) => {
+    const bytes = new TextEncoder().encode(input.value.trim()).length;
+    input.setCustomValidity(bytes > REASON_BYTES_MAX ? `The reason has ${bytes} bytes, but the limit is ${REASON_BYTES_MAX}.` : "");
+    setReason(input.value);
+  };
   const submit = async (event: Event) => {
     event.preventDefault();
     if (isBusy) return;
@@ -78,7 +84,8 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
   };
   const isUnencrypted = location.protocol === "http:" && !/^(localhost|127\..*|\[::1\])$/.test(location.hostname);
   return (
-    <dialog ref={dialog} onClose={onClose} aria-labelledby="asked">
+    // A request that was sent cannot be cancelled, so the dialog stays open until it has a result.
+    <dialog ref={dialog} closedby={isBusy ? "none" : undefined} onCancel={(e) => isBusy && e.preventDefault()} onClose={onClose} aria-labelledby="asked">
       <form onSubmit={submit}>
         <h2 id="asked">{title}</h2>
         {children}
@@ -91,10 +98,9 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
               required
               autofocus
               pattern=".*\S.*"
-              maxLength={500}
               autocomplete="off"
               value={reason}
-              onInput={(e) => setReason(e.currentTarget.value)}
+              onInput={(e) => editReason(e.currentTarget)}
             />
           </label>
         )}
@@ -119,11 +125,12 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
           {error}
         </p>
         <footer>
-          <button type="button" onClick={() => dialog.current!.close()}>
+          <button type="button" disabled={isBusy} onClick={() => dialog.current!.close()}>
             Cancel
           </button>
           {!isImpossible && (
-            <button class="act" disabled={isBusy}>
+            // A button that is really disabled loses the focus.
+            <button class="act" aria-disabled={isBusy}>
               {label}
             </button>
           )}

@@ -1,6 +1,6 @@
 import { call, type Session } from "./api.js";
 import { Dialog } from "./dialog.js";
-import { useEffect, useState } from "./hooks.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
 import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
@@ -99,6 +99,8 @@ export function SessionsView() {
   const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
   const [selected, select] = useState<Session>();
   const [closed, setClosed] = useState<{ owner: string; ended: number }>();
+  const outcome = useRef<HTMLParagraphElement>(null);
+  useLayoutEffect(() => closed && outcome.current!.focus(), [closed]);
   const run = async (credential: string) => {
     const response = await call<{ grants_ended: number }>("session/close", { session: selected!.session }, credential);
     return { owner: selected!.owner, ended: response.grants_ended };
@@ -114,7 +116,7 @@ export function SessionsView() {
         <StaleNotice fetchedAt={fetchedAt} error={error} />
       </header>
       {scope === "all" && <NamespaceLinks />}
-      <p class="outcome" role="status">
+      <p class="outcome" role="status" tabIndex={-1} ref={outcome}>
         {closed && (
           <>
             Closed the session of <Text of={closed.owner} /> and released {pluralize(closed.ended, "lock")}.

@@ -4,6 +4,7 @@ import { ClusterContext } from "./card.js";
 import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
+const REASON_BYTES_MAX = 512;
 const lacksCredentials = (status) => !status.has_admin_token && (status.requires_tokens || !status.has_password);
 function MissingCredentialsNotice({ requiresTokens }) {
  const grant = h("code", null, "leasehold access grant NAME --role admin");
@@ -32,6 +33,11 @@ export function Dialog({ title, children, command, label, isSignIn, reasonRecipi
   if (needsSecret && (reason || !reasonRecipient))
    dialog.current.querySelector("[name=secret]")?.focus();
  }, [needsSecret]);
+ const editReason = (input) => {
+  const bytes = new TextEncoder().encode(input.value.trim()).length;
+  input.setCustomValidity(bytes > REASON_BYTES_MAX ? `The reason has ${bytes} bytes, but the limit is ${REASON_BYTES_MAX}.` : "");
+  setReason(input.value);
+ };
  const submit = async (event) => {
   event.preventDefault();
   if (isBusy)
@@ -56,7 +62,7 @@ export function Dialog({ title, children, command, label, isSignIn, reasonRecipi
   setBusy(false);
  };
  const isUnencrypted = location.protocol === "http:" && !/^(localhost|127\..*|\[::1\])$/.test(location.hostname);
- return (h("dialog", { ref: dialog, onClose: onClose, "aria-labelledby": "asked" },
+ return (h("dialog", { ref: dialog, closedby: isBusy ? "none" : undefined, onCancel: (e) => isBusy && e.preventDefault(), onClose: onClose, "aria-labelledby": "asked" },
   h("form", { onSubmit: submit },
    h("h2", { id: "asked" }, title),
    children,
@@ -66,7 +72,7 @@ export function Dialog({ title, children, command, label, isSignIn, reasonRecipi
      "Reason (logged, and shown to ",
      reasonRecipient,
      ")"),
-    h("input", { name: "reason", required: true, autofocus: true, pattern: ".*\\S.*", maxLength: 500, autocomplete: "off", value: reason, onInput: (e) => setReason(e.currentTarget.value) }))),
+    h("input", { name: "reason", required: true, autofocus: true, pattern: ".*\\S.*", autocomplete: "off", value: reason, onInput: (e) => editReason(e.currentTarget) }))),
    !isImpossible && needsSecret && (h("label", null,
     h("span", null, isSignIn ? "Admin token" : "Admin token or console password (used for this action only)"),
     h("input", { name: "secret", type: "password", required: true, autocomplete: "off", value: secret, onInput: (e) => setSecret(e.currentTarget.value) }))),
@@ -74,6 +80,6 @@ export function Dialog({ title, children, command, label, isSignIn, reasonRecipi
    command?.(reason.trim()),
    h("p", { class: "bad", role: "alert" }, error),
    h("footer", null,
-    h("button", { type: "button", onClick: () => dialog.current.close() }, "Cancel"),
-    !isImpossible && (h("button", { class: "act", disabled: isBusy }, label))))));
+    h("button", { type: "button", disabled: isBusy, onClick: () => dialog.current.close() }, "Cancel"),
+    !isImpossible && (h("button", { class: "act", "aria-disabled": isBusy }, label))))));
 }

@@ -1,7 +1,7 @@
 // @generated from console/src by console/build.js. Do not edit.
 import { call } from "./api.js";
 import { Dialog } from "./dialog.js";
-import { useEffect, useState } from "./hooks.js";
+import { useEffect, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
 import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
@@ -61,6 +61,8 @@ export function SessionsView() {
  const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
  const [selected, select] = useState();
  const [closed, setClosed] = useState();
+ const outcome = useRef(null);
+ useLayoutEffect(() => closed && outcome.current.focus(), [closed]);
  const run = async (credential) => {
   const response = await call("session/close", { session: selected.session }, credential);
   return { owner: selected.owner, ended: response.grants_ended };
@@ -74,7 +76,7 @@ export function SessionsView() {
    h("h2", null, "Sessions and their locks"),
    h(StaleNotice, { fetchedAt: fetchedAt, error: error })),
   scope === "all" && h(NamespaceLinks, null),
-  h("p", { class: "outcome", role: "status" }, closed && (h(Fragment, null,
+  h("p", { class: "outcome", role: "status", tabIndex: -1, ref: outcome }, closed && (h(Fragment, null,
    "Closed the session of ",
    h(Text, { of: closed.owner }),
    " and released ",
