@@ -1,9 +1,9 @@
 import type { Holder, Lock, LockKey, Locks } from "./api.js";
 import { lockId, WaitGraph } from "./chain.js";
-import { useMemo, useState } from "./hooks.js";
+import { useMemo } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll, type Poll } from "./poll.js";
-import { href, isAllNamespaces, namespaceFilter, namespacesOf, route } from "./route.js";
+import { href, isAllNamespaces, namespaceFilter, namespacesOf, navigate, pageTokens, route } from "./route.js";
 import { InNamespace, OtherNamespaces } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
@@ -100,8 +100,7 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
   const { view, find } = current;
   const isContendedView = view === "waits";
   const isAll = isAllNamespaces(current);
-  const [pages, setPages] = useState<string[]>([]);
-  const token = pages.at(-1);
+  const token = pageTokens(current).at(-1);
   const usesSharedPoll = isContendedView && !find && !token;
   const request = {
     ...namespacesOf(current),
@@ -166,22 +165,16 @@ export function LockList({ contended }: { contended: Poll<Locks> }) {
           </a>
         </p>
       )}
-      <Pagination pages={pages} next={data?.next_page_token} onChange={setPages} />
+      <Pagination next={data?.next_page_token} />
       <Command subcommand="ls" rest={rest} isClusterWide={isAll} />
     </section>
   );
 }
 
-/** Previous and Next buttons. `pages` is the stack of page tokens that led to the current page. */
-export function Pagination({
-  pages,
-  next,
-  onChange,
-}: {
-  pages: string[];
-  next: string | null | undefined;
-  onChange: (pages: string[]) => void;
-}) {
+/** Previous and Next buttons. `next` is the token of the next page, or undefined while the current one is loading. */
+export function Pagination({ next }: { next: string | null | undefined }) {
+  const pages = pageTokens(route.use());
+  const onChange = (tokens: string[]) => navigate({ pages: tokens.join(",") });
   if (!pages.length && !next) return null;
   return (
     <nav class="pages" aria-label="Pages">

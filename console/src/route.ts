@@ -12,10 +12,12 @@ export interface Route {
   find: string;
   /** The name of the lock shown in the detail panel, or an empty string. */
   lock: string;
+  /** The page tokens that led to the list's current page, separated by commas. */
+  pages: string;
 }
 
 /** The values of the keys that a fragment omits. Existing links depend on them. */
-const DEFAULT_ROUTE: Route = { view: "waits", namespace: "default", scope: "", find: "", lock: "" };
+const DEFAULT_ROUTE: Route = { view: "waits", namespace: "default", scope: "", find: "", lock: "", pages: "" };
 const KEYS = Object.keys(DEFAULT_ROUTE) as (keyof Route)[];
 
 function parseRoute(): Route {
@@ -30,8 +32,12 @@ addEventListener("hashchange", () => {
   route.value = parseRoute();
 });
 
+/** Identifies the list that a route shows. A page token is valid only for its own list. */
+const listKey = (shown: Route) => JSON.stringify([shown.view, namespaceFilter(shown), shown.find]);
+
 export function href(change: Partial<Route>): string {
   const next = { ...route.value, ...change };
+  if (listKey(next) !== listKey(route.value)) next.pages = "";
   // Always include the view, because an empty fragment is the overview.
   const params = KEYS.filter((key) => key === "view" || next[key] !== DEFAULT_ROUTE[key]).map((key) => [key, next[key]]);
   return `#${new URLSearchParams(params)}`;
@@ -44,6 +50,8 @@ export const namespaceFilter = (current: Route) => (isAllNamespaces(current) ? "
 
 /** Returns the fields of a list request that select its namespaces. */
 export const namespacesOf = (current: Route) => (isAllNamespaces(current) ? { all_namespaces: true } : { namespace: current.namespace });
+
+export const pageTokens = ({ pages }: Route) => (pages ? pages.split(",") : []);
 
 export function navigate(change: Partial<Route>): void {
   location.hash = href(change);

@@ -5,7 +5,7 @@ import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
 import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { href, replaceRoute, route } from "./route.js";
+import { href, pageTokens, replaceRoute, route } from "./route.js";
 import { InNamespace } from "./scope.js";
 import { AdminSignInDialog } from "./signin.js";
 import { useStableRows } from "./steady.js";
@@ -93,8 +93,7 @@ function NamespaceLinks() {
 
 export function SessionsView() {
   const { namespace, scope } = route.use();
-  const [pages, setPages] = useState<string[]>([]);
-  const request = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
+  const request = { namespace, page_size: PAGE_SIZE, page_token: pageTokens(route.value).at(-1) ?? "" };
   const { data, fetchedAt, queryKey, error, refresh } = usePoll<Sessions>("sessions", request, POLL_MS);
   const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
   const [selected, select] = useState<Session>();
@@ -150,7 +149,7 @@ export function SessionsView() {
           <InNamespace />. HTTP and Redis clients hold locks without a session.
         </p>
       )}
-      <Pagination pages={pages} next={data?.next_page_token} onChange={setPages} />
+      <Pagination next={data?.next_page_token} />
       <Command subcommand="session ls" />
       {/* The node omits the session id if the user is not allowed to use it. */}
       {selected && !selected.session && <AdminSignInDialog onClose={() => select(undefined)} />}

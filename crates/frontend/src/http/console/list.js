@@ -1,9 +1,9 @@
 // @generated from console/src by console/build.js. Do not edit.
 import { lockId, WaitGraph } from "./chain.js";
-import { useMemo, useState } from "./hooks.js";
+import { useMemo } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { href, isAllNamespaces, namespaceFilter, namespacesOf, route } from "./route.js";
+import { href, isAllNamespaces, namespaceFilter, namespacesOf, navigate, pageTokens, route } from "./route.js";
 import { InNamespace, OtherNamespaces } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
@@ -70,8 +70,7 @@ export function LockList({ contended }) {
  const { view, find } = current;
  const isContendedView = view === "waits";
  const isAll = isAllNamespaces(current);
- const [pages, setPages] = useState([]);
- const token = pages.at(-1);
+ const token = pageTokens(current).at(-1);
  const usesSharedPoll = isContendedView && !find && !token;
  const request = {
   ...namespacesOf(current),
@@ -109,10 +108,12 @@ export function LockList({ contended }) {
    h("a", { href: href({ lock: find }) },
     "Open the lock named exactly ",
     h(Text, { of: find })))),
-  h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),
+  h(Pagination, { next: data?.next_page_token }),
   h(Command, { subcommand: "ls", rest: rest, isClusterWide: isAll })));
 }
-export function Pagination({ pages, next, onChange, }) {
+export function Pagination({ next }) {
+ const pages = pageTokens(route.use());
+ const onChange = (tokens) => navigate({ pages: tokens.join(",") });
  if (!pages.length && !next)
   return null;
  return (h("nav", { class: "pages", "aria-label": "Pages" },

@@ -6,7 +6,7 @@ import { formatMode, PAGE_SIZE, Pagination } from "./list.js";
 import { seenNamespaces } from "./namespaces.js";
 import { Fragment, h } from "./preact.js";
 import { usePoll } from "./poll.js";
-import { href, replaceRoute, route } from "./route.js";
+import { href, pageTokens, replaceRoute, route } from "./route.js";
 import { InNamespace } from "./scope.js";
 import { AdminSignInDialog } from "./signin.js";
 import { useStableRows } from "./steady.js";
@@ -55,8 +55,7 @@ function NamespaceLinks() {
 }
 export function SessionsView() {
  const { namespace, scope } = route.use();
- const [pages, setPages] = useState([]);
- const request = { namespace, page_size: PAGE_SIZE, page_token: pages.at(-1) ?? "" };
+ const request = { namespace, page_size: PAGE_SIZE, page_token: pageTokens(route.value).at(-1) ?? "" };
  const { data, fetchedAt, queryKey, error, refresh } = usePoll("sessions", request, POLL_MS);
  const { rows, interactionHandlers } = useStableRows(data?.sessions ?? [], key, queryKey);
  const [selected, select] = useState();
@@ -96,7 +95,7 @@ export function SessionsView() {
    "No open sessions",
    h(InNamespace, null),
    ". HTTP and Redis clients hold locks without a session.")),
-  h(Pagination, { pages: pages, next: data?.next_page_token, onChange: setPages }),
+  h(Pagination, { next: data?.next_page_token }),
   h(Command, { subcommand: "session ls" }),
   selected && !selected.session && h(AdminSignInDialog, { onClose: () => select(undefined) }),
   selected?.session && (h(Dialog, { title: h(Fragment, null,
