@@ -106,6 +106,7 @@ export interface TrackedLock extends LockKey {
   owner: string;
   held_ms: number;
   last_granted_unix_ms: number | null;
+  last_released_unix_ms: number | null;
   grants: number;
   expired: number;
   failed_tries: number;

@@ -23,7 +23,7 @@ export const isVoid = ({ data, error }: Poll<Cluster>) => !!data && !!error;
 const servingNodeName = (cluster: Cluster | undefined) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
 
 function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
-  if (data && error) return { tone: "bad", text: `${servingNodeName(data)} unreachable: cluster state unknown` };
+  if (data && error) return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
   const { nodes, failures_tolerated: tolerated } = data;

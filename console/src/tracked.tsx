@@ -16,35 +16,38 @@ export const useTracked = (runs: number) => usePoll<Tracked>("tracked", { namesp
 const lastRunOf = ({ runs }: TrackedLock) =>
   runs.find(({ ended_unix_ms, reason }) => ended_unix_ms !== null && reason !== "converted" && reason !== "cancelled");
 
-function problemsOf(lock: TrackedLock): string[] {
-  const problems = [
+const pastProblemsOf = (lock: TrackedLock) =>
+  [
     lock.overdue && "overdue",
     lock.success_overdue && !lock.overdue && "no recent success",
-    lock.held_too_long && "held too long",
-    lock.waiting_too_long && "waiting too long",
     lock.last_run_failed && (lastRunOf(lock)?.reason === "expired" ? "last run expired" : "last run failed"),
-  ];
-  return problems.filter((problem) => problem !== false);
-}
+  ].filter((problem) => problem !== false);
+
+const currentProblemsOf = (lock: TrackedLock) =>
+  [lock.held_too_long && "held too long", lock.waiting_too_long && "waiting too long"].filter((problem) => problem !== false);
+
+const problemsOf = (lock: TrackedLock) => [...pastProblemsOf(lock), ...currentProblemsOf(lock)];
+
+const badges = (problems: string[]) => problems.map((problem) => [<span class="badge bad">{problem}</span>, " "]);
 
 /** The result of the last run and the current holder are on separate lines, because they can be different hosts. */
 function State({ lock }: { lock: TrackedLock }) {
   const lastRun = lastRunOf(lock);
+  const hasRun = !!lastRun || !!lock.last_released_unix_ms;
   const hasResult = lock.last_run_failed || lock.last_run_succeeded;
   return (
     <>
       <p class="last-run">
-        {problemsOf(lock).map((problem) => [<span class="badge bad">{problem}</span>, " "])}
+        {badges(pastProblemsOf(lock))}
         {lock.last_run_succeeded && <span class="badge good">last run succeeded</span>}
-        {!hasResult && <span class="badge dim">{lastRun ? "last outcome unknown" : "no outcome yet"}</span>}
+        {!hasResult && <span class="badge dim">{hasRun ? "last outcome unknown" : "no outcome yet"}</span>}
         {lastRun && [" on ", <Text of={lastRun.owner} />]}
       </p>
-      {lock.holders > 0 && (
-        <p class="current-run">
-          <span class="badge running">running</span> on <Text of={lock.owner} />
-          {lock.holders > 1 && ` and ${lock.holders - 1} more`}
-        </p>
-      )}
+      <p class="current-run">
+        {badges(currentProblemsOf(lock))}
+        {lock.holders > 0 && [<span class="badge running">running</span>, " on ", <Text of={lock.owner} />]}
+        {lock.holders > 1 && ` and ${lock.holders - 1} more`}
+      </p>
     </>
   );
 }
@@ -117,7 +120,7 @@ export function TrackedCard({ tracked, limit }: { tracked: Poll<Tracked>; limit?
     <Card title="Tracked locks" poll={tracked} summary={summary} more={limit ? "tracked" : undefined}>
       {locks.length ? (
         <table class="stacked">
-          <Columns text={["Lock", "State", limit ? "Runs" : "Recent runs"]} numeric={["Last run", ...counters.map(([label]) => label)]} />
+          <Columns text={["Lock", "State", limit ? "Runs" : "Recent runs"]} numeric={["Last start", ...counters.map(([label]) => label)]} />
           <tbody>{shown.map(row)}</tbody>
         </table>
       ) : patterns.length ? (

@@ -161,12 +161,13 @@ function lockJson(lock) {
     metadata: hold.metadata,
     left_ms: Math.max(0, hold.until - now),
   });
+  const lease = (hold) => ({ ttl_ms: hold.ttl, renewed: !!hold.renewalIntervalMs, lock_delay_ms: hold.delay });
   return {
     namespace: lock.namespace,
     name: lock.name,
     holders: lock.holders
       .slice(0, 1_000)
-      .map((hold) => ({ ...common(hold), token: hold.tokens.get(lock), held_ms: now - hold.since, version: 0, value: hold.value })),
+      .map((hold) => ({ ...common(hold), ...lease(hold), token: hold.tokens.get(lock), held_ms: now - hold.since, value: hold.value })),
     holder_count: lock.holders.length,
     waiters: lock.waiters
       .slice(0, 1_000)
@@ -202,9 +203,9 @@ const HANDLERS = {
   lock: ({ namespace = "default", name }) => lockJson(lockOf(namespace, name)),
   history({ namespace = "default", name, limit = 100 }) {
     const [lock, now] = [lockOf(namespace, name), Date.now()];
-    const entry = ({ tokens, owner, mode, opened, since, ended = null, reason = null, note = null }) => {
+    const entry = ({ tokens, owner, mode, opened, since, ended = null, reason = null, note = null, exit_status }) => {
       const times = { waited_ms: since - opened, acquired_unix_ms: since, held_ms: (ended ?? now) - since, ended_unix_ms: ended };
-      return { token: tokens.get(lock), owner, mode, ...times, reason, note };
+      return { token: tokens.get(lock), owner, mode, ...times, reason, note, exit_status };
     };
     const entries = [...holds.values()].filter((hold) => hold.tokens.has(lock)).map(entry);
     return {
@@ -228,7 +229,8 @@ const HANDLERS = {
         held_too_long: held_ms > thresholds.held_max_ms,
         waiting_too_long: false,
         success_overdue: name === "payments",
-        last_run_failed: name === "payments",
+        last_run_failed: name === "payments" || runs[0]?.reason === "lease_closed",
+        last_run_succeeded: runs[0]?.exit_status === 0,
       };
       return { namespace, name, owner: holders[0]?.owner ?? "", held_ms, last_granted_unix_ms, runs, ...counts, ...problems };
     };
@@ -315,6 +317,7 @@ const HANDLERS = {
       secret_round: null,
       redis_rejections: { entries: state.rejections, unreachable_nodes: state.unreachable, outdated_nodes: [] },
       nodes: ids.map(node),
+      console: { node_id: 2, principal: null, requires_tokens: state.required, has_password: true, has_admin_token: true },
     };
   },
   "force-release"({ namespace = "default", name, token, reason }) {
@@ -438,6 +441,17 @@ const SCENARIOS = {
       addHold(names[(at + 1) % names.length].slice(0, 256), [name], (at + 2) * MINUTE_MS, { metadata: name, value });
       addHold(`${name.slice(0, 200)} waits`, [name], (at + 1) * MINUTE_MS);
     });
+  },
+  outcomes() {
+    for (const [name, reason, exit_status] of [
+      ["succeeded", "released", 0],
+      ["silent", "released"],
+      ["closed", "lease_closed"],
+    ]) {
+      addHold("host-a", [name], MINUTE_MS);
+      end(Object.assign(holds.get(`${lastHoldId}`), { exit_status }), reason);
+      lockOf("default", name).thresholds = {};
+    }
   },
   pods() {
     addHold("application@billing-reconciliation-worker-europe-west-7d9f8c6b5d-x2k4p:4121", ["ledger/close"], MINUTE_MS);

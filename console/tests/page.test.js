@@ -94,6 +94,16 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     assert.ok((await measure(card("Longest held"), "offsetWidth")) > (await measure(card("Contended locks"), "offsetWidth")) + 1);
   });
 
+  test("only a run that reported success is shown as one", async (context) => {
+    const page = await openScenario(context, "outcomes", "#view=tracked");
+    await page.until(card("Tracked locks"), "closed", "last run failed", "last run succeeded", "silent", "last outcome unknown");
+    assert.equal(await page.count(".badge.good"), 1);
+    await page.evaluate(`location.hash = "#lock=silent"`);
+    await page.until(".history li .dim", "released, outcome unknown");
+    await page.evaluate(`location.hash = "#lock=closed"`);
+    await page.until(".history li .bad", "session closed");
+  });
+
   test("a sick node is marked, and shows its problem", async (context) => {
     const page = await openScenario(context, "sick", "#view=cluster");
     const text = await page.until(".nodes .sick", "Node 2", "sick", "does not complete writes", "check its volume");

@@ -12,7 +12,7 @@ export const isVoid = ({ data, error }) => !!data && !!error;
 const servingNodeName = (cluster) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
 function summarizeHealth({ data, error }) {
  if (data && error)
-  return { tone: "bad", text: `${servingNodeName(data)} unreachable: cluster state unknown` };
+  return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
  if (error)
   return { tone: "bad", text: error };
  if (!data)

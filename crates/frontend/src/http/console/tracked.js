@@ -11,30 +11,28 @@ import { Command, Duration, Text } from "./text.js";
 import { escapeInvisible, formatDuration, formatNumber, pluralize } from "./words.js";
 export const useTracked = (runs) => usePoll("tracked", { namespace: namespaceFilter(route.use()), runs }, FAN_OUT_POLL_MS);
 const lastRunOf = ({ runs }) => runs.find(({ ended_unix_ms, reason }) => ended_unix_ms !== null && reason !== "converted" && reason !== "cancelled");
-function problemsOf(lock) {
- const problems = [
-  lock.overdue && "overdue",
-  lock.success_overdue && !lock.overdue && "no recent success",
-  lock.held_too_long && "held too long",
-  lock.waiting_too_long && "waiting too long",
-  lock.last_run_failed && (lastRunOf(lock)?.reason === "expired" ? "last run expired" : "last run failed"),
- ];
- return problems.filter((problem) => problem !== false);
-}
+const pastProblemsOf = (lock) => [
+ lock.overdue && "overdue",
+ lock.success_overdue && !lock.overdue && "no recent success",
+ lock.last_run_failed && (lastRunOf(lock)?.reason === "expired" ? "last run expired" : "last run failed"),
+].filter((problem) => problem !== false);
+const currentProblemsOf = (lock) => [lock.held_too_long && "held too long", lock.waiting_too_long && "waiting too long"].filter((problem) => problem !== false);
+const problemsOf = (lock) => [...pastProblemsOf(lock), ...currentProblemsOf(lock)];
+const badges = (problems) => problems.map((problem) => [h("span", { class: "badge bad" }, problem), " "]);
 function State({ lock }) {
  const lastRun = lastRunOf(lock);
+ const hasRun = !!lastRun || !!lock.last_released_unix_ms;
  const hasResult = lock.last_run_failed || lock.last_run_succeeded;
  return (h(Fragment, null,
   h("p", { class: "last-run" },
-   problemsOf(lock).map((problem) => [h("span", { class: "badge bad" }, problem), " "]),
+   badges(pastProblemsOf(lock)),
    lock.last_run_succeeded && h("span", { class: "badge good" }, "last run succeeded"),
-   !hasResult && h("span", { class: "badge dim" }, lastRun ? "last outcome unknown" : "no outcome yet"),
+   !hasResult && h("span", { class: "badge dim" }, hasRun ? "last outcome unknown" : "no outcome yet"),
    lastRun && [" on ", h(Text, { of: lastRun.owner })]),
-  lock.holders > 0 && (h("p", { class: "current-run" },
-   h("span", { class: "badge running" }, "running"),
-   " on ",
-   h(Text, { of: lock.owner }),
-   lock.holders > 1 && ` and ${lock.holders - 1} more`))));
+  h("p", { class: "current-run" },
+   badges(currentProblemsOf(lock)),
+   lock.holders > 0 && [h("span", { class: "badge running" }, "running"), " on ", h(Text, { of: lock.owner })],
+   lock.holders > 1 && ` and ${lock.holders - 1} more`)));
 }
 function Runs({ runs, nowUnixMs }) {
  const longestMs = Math.max(1, ...runs.map((run) => run.held_ms ?? 0));
@@ -85,7 +83,7 @@ export function TrackedCard({ tracked, limit }) {
   counters.map(([label, field]) => (h("td", { key: field, class: lock[field] ? "n" : "n dim", "data-label": label }, formatNumber(lock[field]))))));
  return (h(Card, { title: "Tracked locks", poll: tracked, summary: summary, more: limit ? "tracked" : undefined },
   locks.length ? (h("table", { class: "stacked" },
-   h(Columns, { text: ["Lock", "State", limit ? "Runs" : "Recent runs"], numeric: ["Last run", ...counters.map(([label]) => label)] }),
+   h(Columns, { text: ["Lock", "State", limit ? "Runs" : "Recent runs"], numeric: ["Last start", ...counters.map(([label]) => label)] }),
    h("tbody", null, shown.map(row)))) : patterns.length ? (h("p", { class: "empty" }, "No lock that matches a tracked prefix has been acquired yet.")) : (h(Fragment, null,
    h("p", { class: "note dim" },
     "No locks are tracked",
