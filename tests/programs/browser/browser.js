@@ -32,6 +32,15 @@ const KEYS = {
   Escape: { code: "Escape", windowsVirtualKeyCode: 27 },
 };
 
+/** Waits until `isTrue` resolves to a truthy value. */
+async function eventually(what, isTrue) {
+  const end = performance.now() + TIMEOUT_MS;
+  while (!(await isTrue())) {
+    if (performance.now() > end) throw new Error(`timed out waiting for ${what}`);
+    await new Promise((resolve) => setTimeout(resolve, INTERVAL_MS));
+  }
+}
+
 class Browser {
   constructor() {
     this.process = spawn(process.env.LEASEHOLD_CHROMIUM, [...FLAGS, "about:blank"], {
@@ -130,6 +139,27 @@ class Page {
     }
   }
 
+  count(selector) {
+    return this.evaluate(`document.querySelectorAll(${JSON.stringify(selector)}).length`);
+  }
+
+  /** Waits for an element, and calls one of its methods. */
+  async invoke(selector, method) {
+    await eventually(selector, () => this.count(selector));
+    await this.evaluate(`document.querySelector(${JSON.stringify(selector)}).${method}()`);
+  }
+
+  click(selector) {
+    return this.invoke(selector, "click");
+  }
+
+  /** Replaces the text of an input by typing. */
+  async fill(selector, text) {
+    await this.invoke(selector, "focus");
+    await this.invoke(selector, "select");
+    await this.type(text);
+  }
+
   async press(key) {
     const event = { key, ...(KEYS[key] ?? { text: key }) };
     await this.call("Input.dispatchKeyEvent", { type: "keyDown", ...event });
@@ -152,4 +182,4 @@ class Page {
   }
 }
 
-module.exports = { Browser };
+module.exports = { Browser, eventually };
