@@ -16,8 +16,8 @@ const campaignRetryDelay = time.Second
 // Do acquires a lock, calls work, and releases the lock. If the lock was lost before work returned, the error matches [ErrLost] even if
 // work returned nil, because another holder may have done the same work.
 //
-// The lock's history shows a failure if the lock was lost, or if work panics or returns an error. Work that returns its context's error
-// after ctx was canceled or the client was closed has not failed. A deadline that expires is a failure.
+// The lock's history shows a success if work returns nil, and a failure if the lock was lost, or if work panics or returns an error. Work
+// that returns its context's error after ctx was canceled or the client was closed has an unknown outcome. An expired deadline is a failure.
 func (l *Locks) Do(ctx context.Context, name string, work func(context.Context) error, options ...Option) error {
 	lock, err := l.Acquire(ctx, name, options...)
 	if err != nil {

@@ -8,9 +8,12 @@ import (
 )
 
 // exitStatusOf returns the exit status of a callback that has returned err. ctx is its lock's context.
-func exitStatusOf(ctx context.Context, err error) int {
-	if err == nil || isStoppedOnRequest(ctx, err) {
+func exitStatusOf(ctx context.Context, err error) string {
+	switch {
+	case err == nil:
 		return hold.ExitSuccess
+	case isStoppedOnRequest(ctx, err):
+		return hold.ExitUnknown
 	}
 	return hold.ExitFailed
 }

@@ -16,6 +16,9 @@ import (
 
 var errWork = errors.New("the work failed")
 
+// noStatus stands for a release without an exit status.
+const noStatus = -1
+
 // releaseRecorder is a client whose releases deliver their exit statuses.
 type releaseRecorder struct {
 	*Locks
@@ -32,6 +35,7 @@ func newReleaseRecorder(t *testing.T) *releaseRecorder {
 			Token      string
 			ExitStatus int `json:"exit_status"`
 		}
+		fields.ExitStatus = noStatus
 		json.Unmarshal(body, &fields)
 		if r.URL.Path == "/v1/release" {
 			recorder.statuses <- fields.ExitStatus
@@ -63,8 +67,8 @@ func TestCallbackEndingSetsExitStatus(t *testing.T) {
 		"panic":                    {nil, func(context.Context) error { panic("a bug") }, 1},
 		"Goexit":                   {nil, func(context.Context) error { runtime.Goexit(); return nil }, 1},
 		"another context canceled": {nil, func(context.Context) error { return context.Canceled }, 1},
-		"canceled":                 {context.Canceled, wrapped, 0},
-		"canceled with a cause":    {errShutdown, context.Cause, 0},
+		"canceled":                 {context.Canceled, wrapped, noStatus},
+		"canceled with a cause":    {errShutdown, context.Cause, noStatus},
 		"error after a cancel":     {context.Canceled, func(context.Context) error { return errWork }, 1},
 		"canceled by a deadline":   {context.DeadlineExceeded, wrapped, 1},
 		"enclosing lock lost":      {&LostError{Reason: "forced"}, wrapped, 1},
@@ -98,7 +102,7 @@ func TestLeaderStoppedByCloseHasNotFailed(t *testing.T) {
 			<-ctx.Done()
 			return result(ctx)
 		})
-		recorder.wantStatus(t, 0)
+		recorder.wantStatus(t, noStatus)
 	}
 }
 
@@ -117,12 +121,12 @@ func TestLossAfterCallbackKeepsItsStatus(t *testing.T) {
 	recorder.wantStatus(t, 1)
 }
 
-func TestPlainReleaseAfterLossIsSuccess(t *testing.T) {
+func TestPlainReleaseAfterLossHasNoStatus(t *testing.T) {
 	recorder := newReleaseRecorder(t)
 	lock := acquire(t, recorder.Locks, "job", MaxHold(100*time.Millisecond))
 	receive(t, "the loss", lock.Context().Done())
 	wantError(t, lock.Release(), ErrLost)
-	recorder.wantStatus(t, 0)
+	recorder.wantStatus(t, noStatus)
 }
 
 func TestOnlyOutermostCallbackSetsExitStatus(t *testing.T) {
@@ -141,5 +145,5 @@ func TestOnlyOutermostCallbackSetsExitStatus(t *testing.T) {
 	outer := acquire(t, recorder.Locks, "job", task)
 	wantError(t, recorder.Do(testContext(t), "job", func(context.Context) error { return errWork }, task), errWork)
 	must(t, outer.Release())
-	recorder.wantStatus(t, 0)
+	recorder.wantStatus(t, noStatus)
 }

@@ -34,7 +34,7 @@ tests:
               summary: "job in n has not been acquired for 8m 0s"
               action: "Check the job's scheduler and `leasehold history`. If the job is retired, run `leasehold untrack`."
               runbook: docs/runbook.md#lock-alerts
-  - name: a failing job fires until it succeeds, unless it is skipped or its nodes are older
+  - name: a failing job fires until it succeeds, unless it is skipped, reports no outcome, or its nodes are older
     interval: 1m
     input_series:
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0+60x20'}
@@ -49,6 +49,11 @@ tests:
       - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '60x20'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '0x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '360x20'}
+      - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '0+60x20'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '0+60x20'}
+      - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '0x20'}
+      - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '0x20'}
+      - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '360x20'}
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '0+60x20'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '0x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '360x20'}

@@ -40,7 +40,7 @@ class ExitStatusTest(unittest.TestCase):
         with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(request) as response:
             entry = max(json.load(response)["entries"], key=lambda entry: int(entry["token"]))
         self.assertEqual(entry["reason"], "released")
-        return entry.get("exit_status", 0)
+        return entry.get("exit_status")
 
     def test_only_a_successful_exit_is_a_success(self):
         for error, status in (
@@ -58,14 +58,14 @@ class ExitStatusTest(unittest.TestCase):
                     lock.release()  # If an earlier test has left a thread, an interrupted block has not released the lock.
                     self.assertEqual(self.last_status(), status)
 
-    def test_closed_generator_is_a_success(self):
+    def test_closed_generator_has_no_status(self):
         def rows():
             with self.locks.lock(self.name):
                 yield
 
         with contextlib.closing(rows()) as generator:
             next(generator)
-        self.assertEqual(self.last_status(), 0)
+        self.assertIsNone(self.last_status())
 
     def test_decorated_function_that_raises_is_a_failure(self):
         async def job():
@@ -90,11 +90,11 @@ class ExitStatusTest(unittest.TestCase):
                 raise ValueError
             self.assertEqual(self.last_status(), 1)
 
-    def test_release_inside_the_block_is_a_success(self):
+    def test_release_inside_the_block_has_no_status(self):
         with self.assertRaises(ValueError), self.locks.lock(self.name, at_least=0.2) as lock:
             lock.release_in_background()
             raise ValueError
-        self.assertEqual(self.last_status(), 0)
+        self.assertIsNone(self.last_status())
 
     def test_expiry_that_only_the_client_has_seen_is_a_loss(self):
         """The client releases at once, while the block is still running."""
@@ -102,7 +102,7 @@ class ExitStatusTest(unittest.TestCase):
             engine().call(lambda: (lock._hold._machine.expire(engine().now()), lock._hold.step()))
             self.assertEqual(self.last_status(), 76)
 
-    def test_cancelled_task_is_a_success_and_a_timeout_is_a_failure(self):
+    def test_cancelled_task_has_no_status_and_a_timeout_is_a_failure(self):
         async def run(work):
             async with self.async_locks.lock(self.name):
                 await work()
@@ -117,13 +117,13 @@ class ExitStatusTest(unittest.TestCase):
             await future
 
         self.assertRaises(asyncio.CancelledError, asyncio.run, run(cancel_this_task))
-        self.assertEqual(self.last_status(), 0)
+        self.assertIsNone(self.last_status())
         self.assertRaises(asyncio.TimeoutError, asyncio.run, run(lambda: asyncio.wait_for(asyncio.Event().wait(), 0.001)))
         self.assertEqual(self.last_status(), 1)
         self.assertRaises(asyncio.CancelledError, asyncio.run, run(await_cancelled_future))
-        self.assertEqual(self.last_status(), 1 if sys.version_info >= (3, 11) else 0)
+        self.assertEqual(self.last_status(), 1 if sys.version_info >= (3, 11) else None)
 
     def test_leader_that_the_exit_stops_fails_only_with_its_own_error(self):
-        for ending, status in (("lock.check()", 0), ("1 / 0", 1)):
+        for ending, status in (("pass", 0), ("lock.check()", None), ("1 / 0", 1)):
             run_program(STOPPED_LEADER_PROGRAM, self.address, self.name, ending)
             self.assertEqual(self.last_status(), status)

@@ -13,8 +13,8 @@ export interface Locker {
    * result of `work`, or rejects with a `LockLostError` if a lock was lost before `work` finished. If `lock.signal` aborted a call in
    * `work`, that call's error is the `cause`.
    *
-   * The lock's history records a failed run if `work` throws or a lock is lost. Work that ends with the abort of `options.signal` has not
-   * failed, unless that was a timeout.
+   * The lock's history records a success if `work` returns, and a failure if it throws or a lock is lost. Work that ends with the abort
+   * of `options.signal` has an unknown outcome, unless that was a timeout.
    *
    * A request that is nested in another for the same lock warns and waits forever: use {@link LockClient.reentrant}.
    */
@@ -24,7 +24,7 @@ export interface Locker {
   /**
    * Acquires one lock, or several atomically. They are held until you call `release` or an `await using` block ends. Leaving
    * that block throws a `LockLostError` if a lock was lost. If the block also throws, JavaScript wraps both errors in a
-   * `SuppressedError`, whose `error` is the `LockLostError`. The lock cannot see the block's error, so its history records a success:
+   * `SuppressedError`, whose `error` is the `LockLostError`. The lock cannot see the block's error, so the run's outcome is unknown:
    * use {@link request} for a job that you track.
    */
   acquire(locks: Wanted | readonly Wanted[], options?: WaitingOptions): Promise<Lock>;

@@ -2,6 +2,7 @@ import type { Lock } from "./api.js";
 import { isTimeout } from "./common/abort.js";
 import { LockLostError } from "./common/errors.js";
 import type { Grant, Mode } from "./common/grant.js";
+import type { WorkOutcome } from "./common/work-outcome.js";
 
 /** The behavior that plain and reentrant locks share. */
 export abstract class BaseLock implements Lock {
@@ -24,7 +25,7 @@ export abstract class BaseLock implements Lock {
   /** Marks the start of a callback that owns the release. A loss from now until {@link endWork} is reported as its failure. */
   abstract startWork(): void;
   /** Sets the exit status of the release. docs/reference/clients.md has the rule. */
-  abstract endWork(hasFailed: boolean): void;
+  abstract endWork(outcome: WorkOutcome): void;
 
   get name(): string {
     return this.grants[0].name;
@@ -65,7 +66,7 @@ export abstract class BaseLock implements Lock {
   /** Releases the locks at the end of an `await using` block. Throws a {@link LockLostError} if they were lost earlier. */
   async [Symbol.asyncDispose](): Promise<void> {
     // JavaScript does not pass the block's error, so only a loss can be reported.
-    this.endWork(false);
+    this.endWork("unknown");
     await this.release();
     // If `check` has thrown, that error is already propagating. Throwing again would wrap it in a SuppressedError, which callers do not
     // expect.

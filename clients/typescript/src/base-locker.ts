@@ -25,9 +25,9 @@ export abstract class BaseLocker implements Locker {
     lock.startWork();
     try {
       result = await work(lock);
-      lock.endWork(false);
+      lock.endWork("succeeded");
     } catch (error) {
-      lock.endWork(!isCancellation(error, options.signal));
+      lock.endWork(isCancellation(error, options.signal) ? "unknown" : "failed");
       throw lock.translateError(error);
     } finally {
       await lock.release();

@@ -3,6 +3,7 @@ import { isTimeout } from "./common/abort.js";
 import type { Clock } from "./common/clock.js";
 import type { Grant } from "./common/grant.js";
 import { sleep } from "./common/sleep.js";
+import type { WorkOutcome } from "./common/work-outcome.js";
 import type { PendingReleases } from "./hold/pending-releases.js";
 import type { Renewer } from "./hold/renewer.js";
 import { errorForState } from "./hold/state-error.js";
@@ -71,8 +72,8 @@ export class HeldLock extends BaseLock {
     this.#renewer.startWork();
   }
 
-  endWork(hasFailed: boolean): void {
-    this.#renewer.endWork(hasFailed && !this.#isReleasedInBackground);
+  endWork(outcome: WorkOutcome): void {
+    this.#renewer.endWork(this.#isReleasedInBackground ? "unknown" : outcome);
   }
 
   get #atLeastLeftMs(): number {

@@ -2,6 +2,7 @@ import type { Lock, Locker } from "./api.js";
 import { BaseLock } from "./base-lock.js";
 import { BaseLocker } from "./base-locker.js";
 import type { Grant } from "./common/grant.js";
+import type { WorkOutcome } from "./common/work-outcome.js";
 import { type LockOptions, maxHoldOf, type NamedMode, namesOf, toNamedModes, type WaitingOptions, type Wanted } from "./lock-options.js";
 
 /** One acquire on the cluster, and the number of its unreleased entries. */
@@ -118,8 +119,8 @@ class ReentrantLock extends BaseLock {
     if (this.#isOutermost) this.#lock.startWork();
   }
 
-  endWork(hasFailed: boolean): void {
-    if (this.#isOutermost) this.#lock.endWork(hasFailed);
+  endWork(outcome: WorkOutcome): void {
+    if (this.#isOutermost) this.#lock.endWork(outcome);
   }
 
   /** Returns whether this was the last entry. */

@@ -17,14 +17,14 @@ test("the release reports how the work has ended", NEEDS_NODE, async (context) =
   await using node = await startRealNode();
   await using locks = new Locks(node.address);
 
-  const check = (name: string, status: number, run: (name: string) => Promise<unknown>) =>
+  const check = (name: string, status: number | undefined, run: (name: string) => Promise<unknown>) =>
     context.test(name, async () => {
       await run(name).catch(() => {});
       const headers = { "content-type": "application/json" };
       const response = await fetch(`http://${node.address}/v1/history`, { method: "POST", headers, body: JSON.stringify({ name }) });
       const { entries } = (await response.json()) as { entries: { reason: string; exit_status?: number }[] };
       assert.deepEqual(
-        entries.map(({ reason, exit_status = 0 }) => [reason, exit_status]),
+        entries.map(({ reason, exit_status }) => [reason, exit_status]),
         [["released", status]],
       );
     });
@@ -38,8 +38,8 @@ test("the release reports how the work has ended", NEEDS_NODE, async (context) =
   const rethrow = (signal: AbortSignal) => signal.throwIfAborted();
   const wait = (signal: AbortSignal) => sleep(HOUR_MS, undefined, { signal });
 
-  await check("the caller's abort reason", 0, abort("SIGTERM", rethrow));
-  await check("a call that the caller has aborted", 0, abort(undefined, wait));
+  await check("the caller's abort reason", undefined, abort("SIGTERM", rethrow));
+  await check("a call that the caller has aborted", undefined, abort(undefined, wait));
   await check("another error after the abort", 1, abort(undefined, fail));
   await check("a timeout", 1, abort(new DOMException("too slow", "TimeoutError"), wait));
   await check("an abort of the work's own", 1, (name) => locks.request(name, () => wait(AbortSignal.abort())));
@@ -51,7 +51,12 @@ test("the release reports how the work has ended", NEEDS_NODE, async (context) =
     const task = locks.reentrant();
     return task.request(name, () => task.request(name, () => {}).then(fail));
   });
-  await check("an error after a plain release", 0, (name) => locks.request(name, (lock) => lock.release().then(fail)));
+  await check("an error after a plain release", undefined, (name) => locks.request(name, (lock) => lock.release().then(fail)));
+  await check("await using with an error", undefined, async (name) => {
+    await using lock = await locks.acquire(name);
+    lock.check();
+    await fail();
+  });
   await check("await using beyond the maximum hold", 76, async (name) => {
     await using lock = await locks.acquire(name, { maxHoldMs: 50 });
     if (!lock.signal.aborted) await once(lock.signal, "abort");

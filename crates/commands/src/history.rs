@@ -92,7 +92,11 @@ pub(super) fn outcome_text(entry: &HistoryEntry) -> String {
         // An HTTP client cancels its wait by releasing its hold (its pending lock request), which is recorded as a
         // release.
         LossReason::Released if entry.token == 0 => "cancelled",
-        _ if entry.exit_status != 0 => &format!("failed with exit status {}", entry.exit_status),
+        LossReason::Released => match entry.exit_status {
+            Some(0) => "succeeded",
+            Some(status) => &format!("failed with exit status {status}"),
+            None => "released, outcome unknown",
+        },
         reason => grant_end_text(reason),
     };
     match entry.note.as_str() {

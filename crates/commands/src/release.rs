@@ -4,7 +4,7 @@ use leasehold_cli_support::args::{ClientArgs, OutputArgs};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::output::{self, Format, print_notice, sanitize};
-use leasehold_client::{Client, ReleasedLock, Token};
+use leasehold_client::{Client, LossReason, ReleasedLock, Token};
 use leasehold_json::reason_name;
 use serde::Serialize;
 
@@ -84,7 +84,13 @@ pub(super) async fn run(args: ReleaseArgs) -> Result<Exit, Failure> {
             output::print_table(["LOCK", "RELEASED", "REASON"], locks.iter().map(row));
         }
     }
-    Ok(Exit::Ok)
+    Ok(if results.iter().all(is_released) { Exit::Ok } else { Exit::LockLost })
+}
+
+/// Returns whether this release or an earlier one has ended the grant. A grant whose end is no longer on record may
+/// have expired, so it counts as lost.
+fn is_released(lock: &ReleasedLock) -> bool {
+    lock.released || lock.reason == Some(LossReason::Released)
 }
 
 /// Points to `force-release` for each token that belongs to a reservation. A failed read only omits the hints.

@@ -20,7 +20,7 @@ pub(crate) const HELP: &str = "The history of a tracked lock survives restarts. 
 
 #[derive(Debug, clap::Args)]
 pub struct TrackArgs {
-    /// Report a lock that has had no grant, or no success, for this long
+    /// Report a lock that has had no grant, or only failed runs, for this long
     #[arg(long, value_parser = parse_nonzero_duration, value_name = "DUR")]
     expect_every: Option<Duration>,
     /// Report a lock that is held for longer than this

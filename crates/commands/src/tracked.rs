@@ -10,9 +10,10 @@ use super::history::outcome_text;
 use super::metrics_labels::{self, WithLabelsJson};
 use super::{diagnose, print_result};
 
-pub(crate) const HELP: &str = "STATE is ok, or lists problems: last run failed, and the thresholds of `leasehold track` \
- that are exceeded (overdue, no recent success, held too long, waiting too long). A success is a release with the exit \
- status 0, or without one. OWNER, HELD and OUTCOME describe the oldest holder or, if the lock is free, the last grant. \
+pub(crate) const HELP: &str = "STATE lists problems: last run failed, and the thresholds of `leasehold track` that are \
+ exceeded (overdue, no recent success, held too long, waiting too long). Without problems, it is ok if the last run was \
+ released with the exit status 0, and outcome unknown if its release had no status. Both satisfy --expect-every. \
+ OWNER, HELD and OUTCOME describe the oldest holder or, if the lock is free, the last grant. \
  FAILED TRIES counts the try-locks that found the lock held, since each node started. If tokens are \
  required, METRICS LABEL is what /metrics and alerts show in place of a name, unless Prometheus has a token.";
 
@@ -81,10 +82,7 @@ pub(super) fn pattern_row(tracked: &TrackedPattern) -> [String; PATTERN_HEADER.l
 
 fn lock_row(lock: &TrackedLock, now_unix_ms: u64) -> [String; LOCK_HEADER.len()] {
     let age = |unix_ms| format_age_ms(now_unix_ms.saturating_sub(unix_ms));
-    // A node of an older build reports neither successes nor failures. Each of its releases is a success.
-    let last_success_unix_ms =
-        lock.last_success_unix_ms.or(lock.last_released_unix_ms.filter(|_| !lock.last_run_failed));
-    let [last_grant, last_success] = [lock.last_granted_unix_ms, last_success_unix_ms].map(|last| match last {
+    let [last_grant, last_success] = [lock.last_granted_unix_ms, lock.last_success_unix_ms].map(|last| match last {
         Some(unix_ms) => format!("{} ago", age(unix_ms)),
         None => format!("none in {}", age(lock.since_unix_ms)),
     });
@@ -111,5 +109,10 @@ fn state_text(lock: &TrackedLock) -> String {
         (lock.waiting_too_long, "waiting too long"),
     ];
     let problems: Vec<_> = checks.into_iter().filter_map(|(applies, text)| applies.then_some(text)).collect();
-    if problems.is_empty() { "ok".to_owned() } else { problems.join(", ") }
+    match lock.last_released_unix_ms {
+        _ if !problems.is_empty() => problems.join(", "),
+        _ if lock.last_run_succeeded => "ok".to_owned(),
+        Some(_) => "outcome unknown".to_owned(),
+        None => "no outcome yet".to_owned(),
+    }
 }

@@ -1,6 +1,6 @@
 //! JSON for the history of a lock.
 
-use std::num::{NonZeroI32, NonZeroU64};
+use std::num::NonZeroU64;
 
 use leasehold_proto::v1::{HistoryEntry, HistoryResponse, Mode};
 use serde::Serialize;
@@ -48,7 +48,7 @@ pub(crate) struct HistoryEntryJson<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     reserved_ms: Option<NonZeroU64>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    exit_status: Option<NonZeroI32>,
+    exit_status: Option<i32>,
     principal: Option<&'a str>,
 }
 
@@ -65,7 +65,7 @@ impl<'a> From<&'a HistoryEntry> for HistoryEntryJson<'a> {
             reason: reason_name(entry.reason()),
             note: non_empty(&entry.note),
             reserved_ms: NonZeroU64::new(entry.reserved_ms),
-            exit_status: NonZeroI32::new(entry.exit_status),
+            exit_status: entry.exit_status,
             principal: non_empty(&entry.principal),
         }
     }

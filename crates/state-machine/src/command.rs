@@ -13,10 +13,10 @@ pub use self::update_grant::*;
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
-    LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES,
-    LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
-    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime,
-    PatternState, RedisMove, RedisSender, RequestId, SetRedisMove, Setting, text,
+    LEVEL_CHANGE_LIMITS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
+    LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
+    LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RedisMove, RedisSender,
+    RequestId, SetRedisMove, Setting, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -289,12 +289,12 @@ pub struct Release {
     pub locks: Vec<HeldLock>,
     /// If set, no lock is released unless all of them are still held.
     pub all_or_nothing: bool,
-    /// The exit status of the job that held the locks. Any value but 0 is a failure (M125).
+    /// The exit status of the job that held the locks. 0 is a success, and any other value is a failure (M125).
     #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
-    pub exit_status: i32,
+    pub exit_status: Option<i32>,
 }
 
-tail!(Release { 1 => exit_status since LEVEL_EXIT_STATUS, });
+tail!(Release { ..exit_status, });
 
 /// A lock name and the fencing token of one of its grants.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -438,10 +438,10 @@ pub struct EndHold {
     pub request: RequestId,
     /// As in [`Release`].
     #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
-    pub exit_status: i32,
+    pub exit_status: Option<i32>,
 }
 
-tail!(EndHold { 1 => exit_status since LEVEL_EXIT_STATUS, });
+tail!(EndHold { ..exit_status, });
 
 /// See [`Operation::ShortenGracePeriod`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

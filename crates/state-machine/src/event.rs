@@ -74,9 +74,9 @@ pub enum EventKind {
         /// The length of the reservation that the grant leaves (M105), or 0.
         #[serde(default)]
         reserved_ms: u64,
-        /// The exit status that came with a release (M125), or 0.
+        /// The exit status that came with a release (M125).
         #[serde(default)]
-        exit_status: i32,
+        exit_status: Option<i32>,
     },
     /// A grant was converted, and `token` supersedes `old_token`.
     Converted {

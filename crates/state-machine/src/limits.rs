@@ -170,7 +170,8 @@ pub const LEVEL_MAX: u32 = 9;
 ///   and [`LEVEL_PATTERN_STATES`]
 /// - Level 7: [`LEVEL_REDIS_MOVES`]
 /// - Level 8: [`LEVEL_RAISE_TOKENS`] and [`LEVEL_FINISHED_MOVES`]
-/// - Level 9: [`LEVEL_ACCESS_VERSIONS`], [`LEVEL_METRICS_KEY`] and [`LEVEL_DAPR_APP_IDS`]
+/// - Level 9: [`LEVEL_ACCESS_VERSIONS`], [`LEVEL_METRICS_KEY`], [`LEVEL_DAPR_APP_IDS`] and
+///   [`LEVEL_REPORTED_SUCCESS`]
 pub const LEVEL_MIN: u32 = 1;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
@@ -233,6 +234,9 @@ pub const LEVEL_REDIS_MOVES: u32 = 7;
 pub const LEVEL_RAISE_TOKENS: u32 = 8;
 /// From this level on, a move can be finished, and every namespace has room for a few records of moves.
 pub const LEVEL_FINISHED_MOVES: u32 = 8;
+/// From this level on, a release can carry the exit status 0, a closed lease is a failed run, and a hold that is
+/// released by its fencing token is lost.
+pub const LEVEL_REPORTED_SUCCESS: u32 = 9;
 /// From this level on, the state stores the key of the opaque labels in `/metrics`.
 pub const LEVEL_METRICS_KEY: u32 = 9;
 /// A cluster that is formed at this level or later assumes no Dapr app id.

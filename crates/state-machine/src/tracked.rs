@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::codec::GrantRecords;
 use crate::codec::tail::tail;
 use crate::{
-    FencingToken, LEVEL_CONFIDENTIAL_NAMES, LEVEL_EXIT_STATUS, LEVEL_RESERVATION_RECORDS, LockView, LossReason, Mode,
-    TrackedPattern,
+    FencingToken, LEVEL_CONFIDENTIAL_NAMES, LEVEL_EXIT_STATUS, LEVEL_REPORTED_SUCCESS, LEVEL_RESERVATION_RECORDS,
+    LockView, LossReason, Mode, TrackedPattern,
 };
 
 /// The grants in the history of a tracked lock.
@@ -38,19 +38,26 @@ pub struct LockHistory<Grants = VecDeque<HistoryRecord>> {
     /// The lengths of the reservations that the newest grants left. [`RecordEnd`] cannot have a tail.
     #[serde(skip)]
     pub reserved_ms: BTreeMap<FencingToken, u64>,
-    /// The exit statuses of the newest grants that were released with one other than 0.
+    /// The exit statuses of the newest grants that were released with one.
     #[serde(skip)]
     pub exit_statuses: BTreeMap<FencingToken, i32>,
-    /// Set while the last release is a failure. Otherwise that release is the last success.
+    /// Set by a failure, and cleared by the next release that is not one. Below [`LEVEL_REPORTED_SUCCESS`], only an exit
+    /// status sets it.
     #[serde(skip)]
     pub failure_streak: Option<FailureStreak>,
+    /// The last release with the exit status 0.
+    #[serde(skip)]
+    pub last_success_unix_ms: Option<u64>,
+    /// Whether that release ended the last run. The times cannot show it, because runs can end in the same ms.
+    #[serde(skip)]
+    pub has_last_run_succeeded: bool,
 }
 
-/// Consecutive releases with an exit status other than 0.
+/// Consecutive failed runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureStreak {
     /// The last release before them.
-    pub last_success_unix_ms: Option<u64>,
+    pub last_nonfailure_unix_ms: Option<u64>,
 }
 
 tail!(LockHistory<GrantRecords> {
@@ -58,6 +65,8 @@ tail!(LockHistory<GrantRecords> {
     2 => reserved_ms since LEVEL_RESERVATION_RECORDS,
     3 => exit_statuses since LEVEL_EXIT_STATUS,
     4 => failure_streak since LEVEL_EXIT_STATUS,
+    5 => last_success_unix_ms since LEVEL_REPORTED_SUCCESS,
+    6 => has_last_run_succeeded since LEVEL_REPORTED_SUCCESS,
 });
 
 impl LockHistory<GrantRecords> {
@@ -70,24 +79,25 @@ impl LockHistory<GrantRecords> {
         last_run.map(|(_, unix_ms)| unix_ms).or(self.last_released_unix_ms.filter(|_| self.grant_count > 0))
     }
 
-    /// Returns the time of the last release without an exit status other than 0 (M126).
+    /// Returns the time of the last run that succeeded, or whose outcome is unknown (M126).
     #[must_use]
-    pub fn last_success_unix_ms(&self) -> Option<u64> {
-        self.failure_streak.map_or(self.last_released_unix_ms, |streak| streak.last_success_unix_ms)
+    pub fn last_nonfailure_unix_ms(&self) -> Option<u64> {
+        self.failure_streak.map_or(self.last_released_unix_ms, |streak| streak.last_nonfailure_unix_ms)
     }
 
-    /// Returns whether the run that ended last was not a success. Cancelled and converted grants end no run.
+    /// Returns whether the run that ended last has failed. Cancelled and converted grants end no run.
     #[must_use]
     pub fn has_last_run_failed(&self) -> bool {
+        if self.has_last_run_succeeded || self.failure_streak.is_some() {
+            return !self.has_last_run_succeeded;
+        }
+        // Below `LEVEL_REPORTED_SUCCESS`, a lost lock starts no streak, so only its record shows the failure.
         let ends = self.grants.iter().filter_map(|record| record.end);
         let runs = ends.filter(|end| !matches!(end.reason, LossReason::Cancelled | LossReason::Converted));
-        // A long run can end after newer ones have displaced its record, but every release updates the streak.
-        match runs.max_by_key(|end| end.unix_ms) {
-            Some(RecordEnd { reason: LossReason::Expired | LossReason::Forced, unix_ms, .. }) => {
-                self.failure_streak.is_some() || self.last_released_unix_ms.is_none_or(|released| released <= unix_ms)
-            }
-            _ => self.failure_streak.is_some(),
-        }
+        // A long run can be released after newer ones have displaced its record.
+        runs.max_by_key(|end| end.unix_ms).is_some_and(|end| {
+            end.reason != LossReason::Released && self.last_released_unix_ms.is_none_or(|at| at <= end.unix_ms)
+        })
     }
 
     /// Returns whether the history was deleted, and the row only records that the name is confidential.

@@ -53,7 +53,7 @@ fn sample_operations() -> Vec<Operation> {
             namespace: "n".into(),
             locks: vec![HeldLock { name: "l".into(), token: FencingToken(7) }; 2],
             all_or_nothing: true,
-            exit_status: i32::MIN,
+            exit_status: Some(i32::MIN),
         }),
         Operation::Renew(Renew {
             leases: vec![
@@ -128,7 +128,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 16] {
+fn golden_operations() -> [(Operation, &'static [u8]); 17] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -152,10 +152,11 @@ fn golden_operations() -> [(Operation, &'static [u8]); 16] {
     };
     let [namespace, user, details] = ["n", "u", "d"].map(String::from);
     let record = RedisMove { namespace, user, version: 7, owner: OwningSide::Redis, is_closed: true, details };
-    let end_hold = EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: -9 };
+    let end_hold = EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: Some(-9) };
     [
-        (release(0), b"\x03\x01n\x01\x01a\x07\x00"),
-        (release(3), b"\x03\x01n\x01\x01a\x07\x00\x01\x06"),
+        (release(None), b"\x03\x01n\x01\x01a\x07\x00"),
+        (release(Some(0)), b"\x03\x01n\x01\x01a\x07\x00\x01\x00"),
+        (release(Some(3)), b"\x03\x01n\x01\x01a\x07\x00\x01\x06"),
         (Operation::EndHold(end_hold), b"\x13\x04\x05\x01\x11"),
         (update(keep, None), b"\x16\x01n\x01a\x07\x04\x00\x05\x01v\x01\x06\x00"),
         (update(GrantChange::Release, Some(latch)), b"\x16\x01n\x01a\x07\x04\x01\x01\x01l\x03\x09"),
@@ -206,7 +207,7 @@ fn releases_updates_and_settings_have_the_documented_encoding() {
 
 #[test]
 fn redis_sender_follows_the_tail_of_the_operation() {
-    let operation = Operation::EndHold(EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: 3 });
+    let operation = Operation::EndHold(EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: Some(3) });
     let command =
         Command { redis_sender: Some(RedisSender { user_hash: 9, copy_version: 7 }), ..Command::new(operation) };
     let bytes = b"\x02\x00\x00\x13\x04\x05\x01\x06\x40\x01\x09\x07";

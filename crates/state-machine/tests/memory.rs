@@ -80,7 +80,7 @@ fn acquire_and_release_holds(log: &mut TestLog, rng: &mut StdRng, from: u64, to:
             let mut acquire = new_acquire(request, &[&format!("orders/{number:08}")], 30_000, Wait::Try);
             (acquire.owner, acquire.lease) = ("worker".to_owned(), LeaseRequest::Hold { ttl_ms: 30_000 });
             holds.push(Operation::Hold(Hold { acquire, token: None }));
-            ends.push(Operation::EndHold(EndHold { request, exit_status: 0 }));
+            ends.push(Operation::EndHold(EndHold { request, exit_status: None }));
         }
         log.apply_entry(first / 30, holds);
         log.apply_entry(first / 30, ends);

@@ -253,9 +253,11 @@ groups:
           runbook: docs/runbook.md#lock-alerts
       - alert: LeaseholdLockNoSuccess
         # Only while the job still starts: otherwise LeaseholdLockNotRun fires. Older builds do not report successes.
+        # A run of unknown outcome satisfies the threshold. Nodes up to 0.6.0 report it as a success.
         expr: |
           time() - max by (cluster, namespace, lock) (
-            leasehold_tracked_last_success_timestamp_seconds > 0
+            leasehold_tracked_last_nonfailure_timestamp_seconds
+              or leasehold_tracked_last_success_timestamp_seconds > 0
               or leasehold_tracked_since_timestamp_seconds and leasehold_tracked_last_success_timestamp_seconds
           ) > max by (cluster, namespace, lock) (leasehold_tracked_expect_every_seconds)
           and time() - max by (cluster, namespace, lock) (leasehold_tracked_last_grant_timestamp_seconds)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from harness.checks import require, require_equal, until
+from harness.checks import require, require_equal
 from harness.cluster import Cluster
 from harness.driver import Driver, Handle
 from harness.proxy import Proxy, node_error
@@ -15,7 +15,7 @@ from .differences import without
 from .exits import leave
 from .steps import one_node, until_connected, until_free
 
-SUCCESS, FAILED, LOST = 0, 1, 76
+SUCCESS, FAILED, LOST, UNKNOWN = 0, 1, 76, None
 HTTP_APIS = (*HTTP, "asyncio")
 # The response of a node before 0.3.0 to a release with a status.
 UNKNOWN_FIELD = node_error(400, "INVALID_FIELD", "exit_status: not a known field (fields: id)")
@@ -30,12 +30,12 @@ async def tracked_lock(trial: Trial) -> tuple[Cluster, Proxy, Driver, str]:
     return cluster, proxy, driver, lock
 
 
-async def require_status(cluster: Cluster, hold: Handle, status: int) -> None:
+async def require_status(cluster: Cluster, hold: Handle, status: int | None) -> None:
     await until_free(cluster, hold.lock)
     entries = (await cluster.call("history", name=hold.lock))["entries"]
     [entry] = [entry for entry in entries if entry["token"] == str(hold.token)]
     require(entry["reason"] not in ("expired", "force_released"), f"the lock was not released: {entry}")
-    require_equal(entry.get("exit_status", SUCCESS), status)
+    require_equal(entry.get("exit_status"), status)
 
 
 async def work_ends(trial: Trial) -> None:
@@ -61,10 +61,10 @@ async def plain_release(trial: Trial) -> None:
     cluster, _, driver, lock = await tracked_lock(trial)
     hold = await driver.acquire(lock)
     await hold.release("ok")
-    await require_status(cluster, hold, SUCCESS)
+    await require_status(cluster, hold, UNKNOWN)
     hold = await driver.acquire(lock)
     await hold.release_in_background()
-    await require_status(cluster, hold, SUCCESS)
+    await require_status(cluster, hold, UNKNOWN)
 
 
 async def stopped_by_close(trial: Trial, how: str, status: int) -> None:
@@ -113,14 +113,13 @@ async def older_node(trial: Trial, plain: bool) -> None:
     proxy.intercept = lambda request: UNKNOWN_FIELD if "exit_status" in request.body else None
     work = await driver.run(lock)
     await work.finish("threw", "throw")
-    await require_status(cluster, work, SUCCESS)
+    await require_status(cluster, work, UNKNOWN)
     require_equal([request.body["exit_status"] for request in proxy.releases() if "exit_status" in request.body][:1], [FAILED])
 
-    trial.step("a success sends no status")
-    releases = len(proxy.releases())
-    await (await driver.run(lock)).finish()
-    await until("the release is sent", lambda: len(proxy.releases()) > releases)
-    require("exit_status" not in proxy.releases()[releases].body, "the release of a success has a status")
+    trial.step("a success is released without its status, too")
+    work = await driver.run(lock)
+    await work.finish()
+    await require_status(cluster, work, UNKNOWN)
 
     trial.step("after the node's upgrade, the status is sent again")
     proxy.intercept = lambda request: None

@@ -107,7 +107,7 @@ impl Message {
                     namespace: NAMESPACE.into(),
                     locks,
                     all_or_nothing: false,
-                    exit_status: 0,
+                    exit_status: None,
                 })
             }
             MessageKind::Renew { lease, .. } => {

@@ -2,8 +2,8 @@
 
 use leasehold_state_machine::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LeaseRequest, LossReason, Outcome, Rejection,
-    ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS, LeaseRequest, LossReason,
+    Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 use crate::rows::{LeaseTarget, RequestBody, RequestRecord, RequestState};
@@ -25,7 +25,8 @@ impl Model {
             match &record.state {
                 RequestState::Granted { .. } => return self.renew_hold(id, ttl_ms),
                 RequestState::Ended { outcome, .. } if record.attempt == Attempt::MAX || outcome.token.is_some() => {
-                    self.record_hold_end(id, record.body.clone(), *outcome);
+                    let attempt = if self.was_released_by_token(record) { record.attempt } else { Attempt::MAX };
+                    self.record_hold_end(id, attempt, record.body.clone(), *outcome);
                     return Outcome::Ended(*outcome);
                 }
                 _ => {}
@@ -148,17 +149,25 @@ impl Model {
             Some(RequestState::Ended { outcome: before, .. }) if before.token.is_some() => ended = *before,
             Some(RequestState::Ended { .. } | RequestState::Denied { .. } | RequestState::Rejected { .. }) => {}
         }
+        let lost = existing.as_ref().filter(|record| self.was_released_by_token(record));
+        let attempt = lost.map_or(Attempt::MAX, |record| record.attempt);
+        let is_released = ended.reason == LossReason::Released && lost.is_none();
         let body = existing.and_then(|record| record.body);
         let was_requested = body.is_some() || self.level < LEVEL_HOLD_SEND_ORDER;
-        self.record_hold_end(id, body, ended);
-        let is_released = ended.reason == LossReason::Released;
+        self.record_hold_end(id, attempt, body, ended);
         let reason = (!is_released).then_some(ended.reason);
         Outcome::Released(vec![ReleaseOutcome { released: is_released && was_requested, reason, still_held: false }])
     }
 
-    /// Records that a hold has ended. The record gets the maximum attempt number, so that no later attempt can
-    /// supersede it.
-    fn record_hold_end(&mut self, id: RequestId, body: Option<RequestBody>, outcome: EndedOutcome) {
+    /// Only the record of such a hold never gets the maximum attempt number (M136).
+    fn was_released_by_token(&self, record: &RequestRecord) -> bool {
+        let RequestState::Ended { outcome, .. } = &record.state else { return false };
+        let was_released = outcome.reason == LossReason::Released && outcome.token.is_some();
+        self.level >= LEVEL_REPORTED_SUCCESS && was_released && record.attempt < Attempt::MAX
+    }
+
+    /// Records that a hold has ended. No later attempt can supersede a record with the maximum attempt number.
+    fn record_hold_end(&mut self, id: RequestId, attempt: Attempt, body: Option<RequestBody>, outcome: EndedOutcome) {
         if self.low_water_mark_above(id).is_none() {
             let mut retention_deadline = self.retention_deadline();
             if body.is_none() && self.level >= LEVEL_HOLD_SEND_ORDER {
@@ -171,7 +180,7 @@ impl Model {
                 };
             }
             let state = RequestState::Ended { outcome, retention_deadline };
-            self.upsert_request(id, Attempt::MAX, body, state);
+            self.upsert_request(id, attempt, body, state);
         }
         self.update_low_water_mark(id.client, 0);
     }

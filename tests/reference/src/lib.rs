@@ -40,8 +40,8 @@ use leasehold_state_machine::{
     Batch, Bounds, ChangeSetting, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
     LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD,
     LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS,
-    LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LogTime,
-    Mode, Operation, Outcome, RedisMove, Rejection, Revision,
+    LEVEL_REPORTED_SUCCESS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD,
+    LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, RedisMove, Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -83,7 +83,7 @@ pub struct Model {
     /// The sender of the command being applied.
     sender: access::ClientIdentity,
     /// The exit status of the command being applied.
-    exit_status: i32,
+    exit_status: Option<i32>,
     /// The log time at which each released token was released.
     release_times: BTreeMap<u64, u64>,
     /// How much extra work the current entry may still do, such as granting waiters and expiring what its commands
@@ -120,7 +120,7 @@ impl Model {
             tracking: tracking::Tracking::default(),
             access: access::AccessTable::default(),
             sender: access::ClientIdentity::Anonymous,
-            exit_status: 0,
+            exit_status: None,
             release_times: BTreeMap::new(),
             side_effect_budget: 0,
             events: Vec::new(),
@@ -166,7 +166,8 @@ impl Model {
         if let Some(not_after) = command.not_after.filter(|not_after| self.now > not_after.0) {
             return Outcome::Rejected(Rejection::DeadlineExceeded { not_after, now: LogTime(self.now) });
         }
-        let required = if command.redis_sender.is_some() { LEVEL_REDIS_MOVES } else { required_level(operation) };
+        let sender_level = if command.redis_sender.is_some() { LEVEL_REDIS_MOVES } else { LEVEL_MIN };
+        let required = required_level(operation).max(sender_level);
         if self.is_bootstrapped && required > self.level {
             return Outcome::Rejected(Rejection::FormatLevel { required, current: self.level });
         }
@@ -218,11 +219,11 @@ impl Model {
     }
 }
 
-fn exit_status_of(operation: &Operation) -> i32 {
+fn exit_status_of(operation: &Operation) -> Option<i32> {
     match operation {
         Operation::Release(release) => release.exit_status,
         Operation::EndHold(end) => end.exit_status,
-        _ => 0,
+        _ => None,
     }
 }
 
@@ -233,10 +234,11 @@ fn exit_status_of(operation: &Operation) -> i32 {
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
 /// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
 /// states of patterns in a restore. Level 7 adds moves from and to a Redis. Level 8 adds raising the tokens alone, and
-/// finished moves. Level 9 adds conditional changes of access.
+/// finished moves. Level 9 adds conditional changes of access, and the exit status 0.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
-        _ if exit_status_of(operation) != 0 => return LEVEL_EXIT_STATUS,
+        _ if exit_status_of(operation) == Some(0) => return LEVEL_REPORTED_SUCCESS,
+        _ if exit_status_of(operation).is_some() => return LEVEL_EXIT_STATUS,
         Operation::SetRedisMove(change) => return redis_moves::level_of(&change.record),
         Operation::Restore(restore) if !restore.redis_moves.is_empty() => {
             return restore.redis_moves.iter().map(redis_moves::level_of).max().unwrap_or_default();

@@ -199,7 +199,7 @@ impl Model {
         // Add the new grant first, so that the lease is never empty.
         self.tables.add_grant(token, new);
         self.tables.remove_grant(replaced);
-        self.record_grant_end(replaced, &old, LossReason::Converted, "", 0);
+        self.record_grant_end(replaced, &old, LossReason::Converted, "", None);
         let kind = EventKind::Converted {
             name: old.lock.1.clone(),
             old_token: FencingToken(replaced),

@@ -46,7 +46,7 @@ impl Model {
     /// does.
     pub(crate) fn end_grant(&mut self, token: u64, reason: LossReason, note: &str) {
         let Some(grant) = self.tables.remove_grant(token) else { return };
-        let exit_status = if reason == LossReason::Released { self.exit_status } else { 0 };
+        let exit_status = if reason == LossReason::Released { self.exit_status } else { None };
         self.record_grant_end(token, &grant, reason, note, exit_status);
         let reserved_ms = self.reserve_if_ended_early(token, &grant, reason);
         let (namespace, name) = grant.lock.clone();

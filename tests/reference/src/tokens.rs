@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use leasehold_state_machine::{
-    EventKind, FencingToken, ForceRelease, LEVEL_RELEASED_TOKENS, LEVEL_RESERVATION_RECORDS, LossReason,
-    NAMESPACE_BYTES_MAX, Outcome, RELEASES_MAX, REQUEST_RETENTION_MS, Rejection, Release, ReleaseOutcome, SetValue,
-    SetValueOutcome,
+    EventKind, FencingToken, ForceRelease, LEVEL_RELEASED_TOKENS, LEVEL_REPORTED_SUCCESS, LEVEL_RESERVATION_RECORDS,
+    LossReason, NAMESPACE_BYTES_MAX, Outcome, RELEASES_MAX, REQUEST_RETENTION_MS, Rejection, Release, ReleaseOutcome,
+    SetValue, SetValueOutcome,
 };
 
 use crate::Model;
@@ -51,7 +51,13 @@ impl Model {
     }
 
     pub(crate) fn release_grant(&mut self, token: u64) {
+        let sent = self.exit_status;
+        let is_hold = self.tables.grants.get(&token).is_some_and(|grant| self.tables.leases[&grant.lease].is_hold);
+        if is_hold && self.level >= LEVEL_REPORTED_SUCCESS {
+            self.exit_status = Some(76);
+        }
         self.end_grant(token, LossReason::Released, "");
+        self.exit_status = sent;
         if self.level >= LEVEL_RELEASED_TOKENS {
             self.release_times.insert(token, self.now);
         }

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
-    FailureStreak, FencingToken, HistoryRecord, LEVEL_CONFIDENTIAL_NAMES, LEVEL_RESERVATION_RECORDS, LockHistory,
-    LossReason, NAMESPACE_BYTES_MAX, Outcome, PatternState, RecordEnd, RequestId, TrackedPattern,
+    FailureStreak, FencingToken, HistoryRecord, LEVEL_CONFIDENTIAL_NAMES, LEVEL_REPORTED_SUCCESS,
+    LEVEL_RESERVATION_RECORDS, LockHistory, LossReason, NAMESPACE_BYTES_MAX, Outcome, PatternState, RecordEnd,
+    RequestId, TrackedPattern,
 };
 
 use crate::rows::{Claim, Grant, LockKey};
@@ -204,24 +205,31 @@ impl Model {
         grant: &Grant,
         reason: LossReason,
         note: &str,
-        exit_status: i32,
+        exit_status: Option<i32>,
     ) {
         let (unix_ms, held_ms) = (self.unix_ms(), self.now - grant.granted_at);
         let Some(history) = self.tracking.histories.get_mut(&grant.lock) else { return };
         history.expired_count += u64::from(reason == LossReason::Expired);
+        let is_lost = matches!(reason, LossReason::Expired | LossReason::Forced | LossReason::LeaseClosed);
+        let has_failed = exit_status.unwrap_or(0) != 0 || (is_lost && self.level >= LEVEL_REPORTED_SUCCESS);
+        if has_failed {
+            let last_nonfailure_unix_ms = history.last_released_unix_ms;
+            history.failure_streak.get_or_insert(FailureStreak { last_nonfailure_unix_ms });
+        }
         if matches!(reason, LossReason::Released | LossReason::LeaseClosed) {
-            let last_success_unix_ms = history.last_released_unix_ms.replace(unix_ms);
-            if exit_status == 0 {
-                history.failure_streak = None;
-            } else if history.failure_streak.is_none() {
-                history.failure_streak = Some(FailureStreak { last_success_unix_ms });
-            }
+            history.last_released_unix_ms = Some(unix_ms);
+            history.failure_streak = history.failure_streak.filter(|_| has_failed);
+        }
+        if exit_status == Some(0) {
+            (history.last_success_unix_ms, history.has_last_run_succeeded) = (Some(unix_ms), true);
+        } else if is_lost || reason == LossReason::Released {
+            history.has_last_run_succeeded = false;
         }
         let mut records = history.grants.iter_mut();
         if let Some(record) = records.find(|record| record.granted.is_some_and(|(found, _)| found.0 == token)) {
             let note = note.char_indices().take_while(|(at, c)| at + c.len_utf8() <= 128).map(|(_, c)| c).collect();
             record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
-            history.exit_statuses.extend((exit_status != 0).then_some((FencingToken(token), exit_status)));
+            history.exit_statuses.extend(exit_status.map(|status| (FencingToken(token), status)));
             history.exit_statuses = history.exit_statuses.clone().into_iter().rev().take(50).collect();
         }
     }

@@ -147,7 +147,7 @@ impl HoldClient {
     }
 
     async fn end_hold(&mut self, hold: &v1::HoldRequest) -> v1::EndHoldResponse {
-        let request = v1::EndHoldRequest { id: hold.id.clone(), exit_status: 0 };
+        let request = v1::EndHoldRequest { id: hold.id.clone(), exit_status: None };
         self.call_with_retry(async |channel| HoldServiceClient::new(channel).end_hold(request.clone()).await).await.1
     }
 

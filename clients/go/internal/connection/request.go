@@ -24,7 +24,7 @@ type Request struct {
 	HasWait bool
 	Wait    time.Duration // long-poll duration: how long the node may delay its response
 
-	ExitStatus int // of the work under the locks; only for a release
+	ExitStatus string // of the work under the locks, as a JSON number; empty unless a release reports one
 }
 
 // Params are the fields that all requests of a hold share.
@@ -56,7 +56,9 @@ func (r *Request) AppendBody(b []byte) []byte {
 	if r.HasWait {
 		b = strconv.AppendInt(append(b, `,"wait_ms":`...), r.Wait.Milliseconds(), 10)
 	}
-	b = appendOptionalInt(b, `,"exit_status":`, int64(r.ExitStatus))
+	if r.ExitStatus != "" {
+		b = append(append(b, `,"exit_status":`...), r.ExitStatus...)
+	}
 	return append(b, '}')
 }
 

@@ -67,8 +67,8 @@ type stateMachine struct {
 	// The work may still be running, but the locks are no longer renewed. They end at localDeadline without a release.
 	isLapsing bool
 
-	exitStatus      int  // reported by the release
-	omitsExitStatus bool // a node has rejected the exit status, as those before 0.3.0 do
+	exitStatus      string // reported by the release
+	omitsExitStatus bool   // a node has rejected the exit status, as those before 0.3.0 do
 
 	addressCount int  // total number of IP addresses across all nodes
 	mayStart     bool // if false, the first request is postponed until waitDeadline
@@ -223,7 +223,7 @@ func (m *stateMachine) onResponse(number int, resp connection.Response, now time
 		isAccepted = m.onReleaseResponse(resp)
 	case resp.Status == http.StatusOK:
 		isAccepted = m.onHoldResponse(r, resp, now)
-	case r.ExitStatus != ExitSuccess && resp.Status == http.StatusBadRequest && strings.HasPrefix(resp.Message, "exit_status:"):
+	case r.ExitStatus != ExitUnknown && resp.Status == http.StatusBadRequest && strings.HasPrefix(resp.Message, "exit_status:"):
 		m.omitsExitStatus = true
 		m.inFlight, m.current, m.isReleaseSent, m.sendAt = nil, nil, false, now
 		return

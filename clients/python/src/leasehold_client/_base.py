@@ -14,11 +14,11 @@ from ._client import BaseLocks
 from ._common.latch import Latch
 from ._common.log import log
 from ._common.threads import has_other_application_threads
-from ._ending import exit_detector, is_failure, is_interrupt
+from ._ending import exit_detector, exit_status_of, is_interrupt
 from ._hold.hold import Hold
 from ._hold.messages import UPGRADE_HINT
 from ._hold.reporter import Reporter
-from ._hold.state_machine import HELD, LOST, WAITING
+from ._hold.state_machine import FAILED_STATUS, HELD, LOST, WAITING
 from ._reentry import Reentry, context_reentries
 from .errors import LeaseholdError, NotAcquired
 
@@ -86,7 +86,7 @@ class BaseLock:
         """Releases the lock if a signal handler raised just before `with` could release it. A lock from `acquire` stays held."""
         if self._is_with_block and self._hold and self._hold.is_in_use and (not self._reentry or self._reentry.leave(self._handle)):
             if self._hold.is_block_running:
-                self._hold.end_block(has_failed=True)
+                self._hold.end_block(FAILED_STATUS)
             self._hold.release()
 
     def __reduce__(self) -> Tuple[object, ...]:
@@ -239,7 +239,7 @@ class BaseLock:
         """
         hold = self._hold
         if hold and (not self._reentry or self._reentry.is_outermost(self._handle)):
-            hold.end_block(is_failure(error, is_exiting=hold.is_stopped))
+            hold.end_block(exit_status_of(error, is_exiting=hold.is_stopped))
         if not (hold and is_interrupt(error, is_exiting=hold.is_exiting) and has_other_application_threads()):
             return True
         if not hold.is_in_use or hold.is_inherited or (self._reentry and self._reentry.is_shared(self._handle)):

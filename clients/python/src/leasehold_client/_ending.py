@@ -8,20 +8,30 @@ import threading
 from types import FrameType
 from typing import Callable, Dict, Iterable, Optional
 
+from ._hold.state_machine import FAILED_STATUS, SUCCESS_STATUS
 from .errors import LockLost
 
 
-def is_failure(error: Optional[BaseException], is_exiting: bool) -> bool:
-    """`error` has ended the block. `is_exiting` means that the program's exit has signaled the block to stop."""
-    if error is None or isinstance(error, GeneratorExit):  # A generator is closed by a caller that needs no more items.
-        return False
+def exit_status_of(error: Optional[BaseException], is_exiting: bool) -> Optional[int]:
+    """`error` has ended the block. `is_exiting` means that the program's exit has signaled the block to stop.
+
+    Returns None if the block was stopped on request, because it has then neither succeeded nor failed.
+    """
+    if error is None:
+        return SUCCESS_STATUS
     if isinstance(error, SystemExit):
-        return not (error.code is None or (isinstance(error.code, int) and error.code == 0))
+        return SUCCESS_STATUS if error.code is None or (isinstance(error.code, int) and error.code == 0) else FAILED_STATUS
+    return None if _is_requested_stop(error, is_exiting) else FAILED_STATUS
+
+
+def _is_requested_stop(error: BaseException, is_exiting: bool) -> bool:
+    if isinstance(error, GeneratorExit):  # A generator is closed by a caller that needs no more items.
+        return True
     if isinstance(error, LockLost):
-        return not (is_exiting and error.reason == "released")
+        return is_exiting and error.reason == "released"
     if isinstance(error, asyncio.CancelledError):
-        return not _was_cancel_requested()
-    return not isinstance(error, getattr(sys.modules.get("greenlet"), "GreenletExit", ()))
+        return _was_cancel_requested()
+    return isinstance(error, getattr(sys.modules.get("greenlet"), "GreenletExit", ()))
 
 
 def is_interrupt(error: Optional[BaseException], is_exiting: bool) -> bool:

@@ -1,6 +1,7 @@
 import { LONG_AGO, NEVER } from "../common/clock.js";
 import { stringField } from "../common/fields.js";
 import type { Grant, LossReason } from "../common/grant.js";
+import type { WorkOutcome } from "../common/work-outcome.js";
 import {
   BAD_RESPONSE,
   type Failure,
@@ -53,8 +54,8 @@ const RENEWAL_DELAY_MAX_MS = 1_000;
 const RETRY_DELAY_MS = 50;
 /** Maximum number of requests in flight. */
 const PENDING_MAX = 4;
-/** The exit statuses of work that has thrown, and of work that has lost its lock. */
-const [FAILED_STATUS, LOST_STATUS] = [1, 76];
+/** The exit statuses of work that has returned, of work that has thrown, and of work that has lost its lock. */
+const [SUCCESS_STATUS, FAILED_STATUS, LOST_STATUS] = [0, 1, 76];
 const WAITING: State = { kind: "waiting" };
 const RELEASED: State = { kind: "released" };
 const UNREACHABLE: State = { kind: "failed", reason: "unreachable", message: "" };
@@ -104,8 +105,8 @@ export class Hold {
   #pauseCount = 0;
   /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
   #isStateStale = false;
-  /** Sent with the release, unless it is 0 or a node has rejected it. */
-  #exitStatus = 0;
+  /** Sent with the release, unless a node has rejected it. */
+  #exitStatus: number | undefined;
   #isStatusRejected = false;
   /** Whether a callback is using the locks. The release after a loss does not wait for its end, and must report a failure. */
   #isWorkRunning = false;
@@ -199,11 +200,11 @@ export class Hold {
   }
 
   /** Records the ending of the work for the release, unless the work has released the locks itself. */
-  endWork(hasFailed: boolean, now: number): void {
+  endWork(outcome: WorkOutcome, now: number): void {
     this.checkDeadlines(now);
     this.#isWorkRunning = false;
     if (this.isLapsing) this.#exitStatus = LOST_STATUS;
-    else if (hasFailed && this.#state.kind === "held") this.#exitStatus = FAILED_STATUS;
+    else if (outcome !== "unknown" && this.#state.kind === "held") this.#exitStatus = outcome === "failed" ? FAILED_STATUS : SUCCESS_STATUS;
   }
 
   /** Releases the locks, or cancels the wait for them. */
@@ -325,7 +326,7 @@ export class Hold {
   }
 
   get #releaseBody(): string {
-    const status = this.#exitStatus === 0 || this.#isStatusRejected ? "" : `,"exit_status":${this.#exitStatus}`;
+    const status = this.#exitStatus === undefined || this.#isStatusRejected ? "" : `,"exit_status":${this.#exitStatus}`;
     return `{"id":"${this.#spec.fields.id}"${status}}`;
   }
 

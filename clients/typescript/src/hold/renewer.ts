@@ -2,6 +2,7 @@ import { type Clock, NEVER } from "../common/clock.js";
 import type { MultiMap } from "../common/multi-map.js";
 import { clearTimeout, IS_PAGE, setTimeout, type Timer, unref } from "../common/runtime.js";
 import { Slots, type SlotUser } from "../common/slots.js";
+import type { WorkOutcome } from "../common/work-outcome.js";
 import { type Failure, type NodeFailure, TIMED_OUT } from "../connection/failure.js";
 import { type Destination, Request, type Sender } from "../connection/request.js";
 import type { Transport } from "../connection/transport.js";
@@ -194,8 +195,8 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   }
 
   /** Sets the exit status of the release, which must follow. */
-  endWork(hasFailed: boolean): void {
-    this.#hold.endWork(hasFailed, this.#readClock());
+  endWork(outcome: WorkOutcome): void {
+    this.#hold.endWork(outcome, this.#readClock());
   }
 
   /** Cancels the acquire, and releases the locks if they were already granted. */

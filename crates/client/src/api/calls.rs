@@ -11,7 +11,6 @@ use crate::clock::Moment;
 use crate::connection::call::ceil_millis;
 use crate::error::Error;
 use crate::hold::acquire::request::{AcquireSpec, LeaseSpec, Wait};
-use crate::hold::guard_core::EXIT_STATUS_SUCCESS;
 use crate::hold::inner::{RenewalOutcome, release_outcome};
 use crate::ids::{LeaseId, SessionId, Token};
 use crate::loss::reason_if_known;
@@ -45,9 +44,7 @@ impl Client {
         locks: &[(String, Token)],
         all_or_nothing: bool,
     ) -> Result<Vec<ReleasedLock>, Error> {
-        self.inner()
-            .release_all(self.namespace(), locks, all_or_nothing, EXIT_STATUS_SUCCESS, self.call_deadline())
-            .await
+        self.inner().release_all(self.namespace(), locks, all_or_nothing, None, self.call_deadline()).await
     }
 
     /// Releases each of the locks that is still held, and records an exit status; see
@@ -57,7 +54,7 @@ impl Client {
         locks: &[(String, Token)],
         exit_status: i32,
     ) -> Result<Vec<ReleasedLock>, Error> {
-        self.inner().release_all(self.namespace(), locks, false, exit_status, self.call_deadline()).await
+        self.inner().release_all(self.namespace(), locks, false, Some(exit_status), self.call_deadline()).await
     }
 
     /// Renews a lease or session for `ttl` from now. Without `ttl`, its current TTL is used.

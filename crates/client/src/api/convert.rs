@@ -263,7 +263,7 @@ impl Conversion {
                 let _in_flight = in_flight;
                 if let Some(token) = wait_for_late_conversion(&mut cancel_state, &parent_lease, &inner.clock).await {
                     grant.token = token;
-                    inner.release_with_retries(&namespace, &[grant], 0, &parent_lease).await;
+                    inner.release_with_retries(&namespace, &[grant], None, &parent_lease).await;
                 }
             });
         }
@@ -307,7 +307,7 @@ impl Drop for Conversion {
             if let Some(token) = wait_for_late_conversion(&mut cancel_rx, &parent_lease, &core.inner.clock).await {
                 grant.token = token;
             }
-            core.inner.release_with_retries(&core.namespace, &[grant], 0, &parent_lease).await;
+            core.inner.release_with_retries(&core.namespace, &[grant], None, &parent_lease).await;
         });
     }
 }

@@ -40,8 +40,8 @@ use crate::types::{BusyInfo, Released, ValueSet};
 /// # Exit status
 ///
 /// The history of the lock records a dropped guard as a failure if the lock was lost or had reached its maximum hold
-/// (exit status 76), or if a panic dropped it (1). Any other drop is a success, and so is an explicit release. A guard
-/// cannot see an error that your function returns: report that with
+/// (exit status 76), or if a panic dropped it (1). A guard cannot see what your function returns, so any other drop
+/// has an unknown outcome, and so has an explicit release. Report a success or an error with
 /// [`MultiGuard::set_exit_status`](crate::MultiGuard::set_exit_status).
 #[must_use = "dropping the guard releases the lock"]
 pub struct Guard<M = Exclusive> {

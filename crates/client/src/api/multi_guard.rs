@@ -98,8 +98,8 @@ impl MultiGuard {
         self.core.grants.loss_token().child_token()
     }
 
-    /// Sets the exit status that is sent when the guard is released or dropped. The history of the locks records any
-    /// value but 0 as a failure. Below format level 6, the cluster ignores it.
+    /// Sets the exit status that is sent when the guard is released or dropped. The history of the locks records 0
+    /// as a success, and any other value as a failure. The cluster ignores it below format level 6, and 0 below level 9.
     ///
     /// It replaces [the status of a dropped guard](crate::Guard#exit-status). To report an early return with `?`, set 1
     /// before the work, and 0 after it.

@@ -18,8 +18,6 @@ use crate::mode::GrantInfo;
 use crate::runtime::{is_shutting_down, with_timeout};
 use crate::types::{Acquired, ReleasedLock};
 
-/// What an explicit release reports unless the application has set an exit status.
-pub(crate) const EXIT_STATUS_SUCCESS: i32 = 0;
 /// What a guard reports that is dropped by a panic.
 const EXIT_STATUS_PANICKED: i32 = 1;
 /// What a guard reports that is dropped after a loss. `leasehold lock` exits with the same code.
@@ -178,8 +176,8 @@ impl GuardCore {
         self.detach();
         let (result_tx, result_rx) = oneshot::channel();
         let (inner, namespace, grants) = (self.inner.clone(), self.namespace.clone(), self.grants.clone());
-        let (parent_lease, exit_status) = (self.parent_lease(), self.exit_status.unwrap_or(EXIT_STATUS_SUCCESS));
-        let pending = inner.pending_releases.begin(&grants.grants, false, exit_status != EXIT_STATUS_SUCCESS);
+        let (parent_lease, exit_status) = (self.parent_lease(), self.exit_status);
+        let pending = inner.pending_releases.begin(&grants.grants, false);
         self.inner.spawner.spawn_tracked(async move {
             let _pending = pending;
             let result = inner.release_grants(&namespace, &grants.grants, exit_status, inner.call_deadline()).await;
@@ -201,31 +199,30 @@ impl GuardCore {
 
     /// Releases all locks without waiting for the response. Later acquires of these locks wait for the release.
     pub(crate) fn release_in_background(mut self) {
-        self.spawn_release(true, |_| EXIT_STATUS_SUCCESS);
+        self.spawn_release(true, |_| None);
     }
 
-    /// Returns how the scope of the guard has ended. A loss takes precedence over a panic, which it may have caused.
+    /// Returns the failure that has ended the scope of the guard. A loss takes precedence over a panic, which it may
+    /// have caused. A drop never shows a success: it may follow an early return with an error.
     ///
     /// `Loss::Closed` only requests a stop, and is no failure. It is recorded for the grants, and hides any later loss
     /// of their lease, such as a maximum hold that passes during a shutdown. The lease is therefore read, too.
-    fn exit_status_on_drop(&self) -> i32 {
+    fn exit_status_on_drop(&self) -> Option<i32> {
         let (clock, lease) = (&self.inner.clock, &self.grants.lease);
         let is_real = |loss: Option<Loss>| loss.is_some_and(|loss| loss != Loss::Closed);
         if is_real(self.grants.loss(clock)) || (!lease.is_held(clock) && is_real(lease.loss())) {
-            EXIT_STATUS_LOST
-        } else if std::thread::panicking() {
-            EXIT_STATUS_PANICKED
+            Some(EXIT_STATUS_LOST)
         } else {
-            EXIT_STATUS_SUCCESS
+            std::thread::panicking().then_some(EXIT_STATUS_PANICKED)
         }
     }
 
-    fn spawn_release(&mut self, is_background: bool, default_exit_status: fn(&Self) -> i32) {
+    fn spawn_release(&mut self, is_background: bool, default_exit_status: fn(&Self) -> Option<i32>) {
         drop(self.end_report());
         if std::mem::replace(&mut self.skip_release, true) || !self.stop_tracking() {
             return;
         }
-        let exit_status = self.exit_status.unwrap_or_else(|| default_exit_status(self));
+        let exit_status = self.exit_status.or_else(|| default_exit_status(self));
         let (inner, namespace) = (self.inner.clone(), std::mem::take(&mut self.namespace));
         // Compute this now, because dropping the last reference to the session also closes it.
         let parent_lease = self.parent_lease();
@@ -233,7 +230,7 @@ impl GuardCore {
         if grants.is_empty() {
             return;
         }
-        let pending = inner.pending_releases.begin(&grants, is_background, exit_status != EXIT_STATUS_SUCCESS);
+        let pending = inner.pending_releases.begin(&grants, is_background);
         self.inner.spawner.spawn_tracked(async move {
             inner.release_with_retries(&namespace, &grants, exit_status, &parent_lease).await;
             drop(pending);
@@ -257,7 +254,7 @@ impl GuardCore {
             let _lease_handle = lease_handle;
             if with_timeout(grants.lease.ttl(), inner.stop_token.cancelled()).await.is_none() {
                 let unreleased = grants.releasable_grants();
-                inner.release_with_retries(&namespace, &unreleased, EXIT_STATUS_LOST, &parent_lease).await;
+                inner.release_with_retries(&namespace, &unreleased, Some(EXIT_STATUS_LOST), &parent_lease).await;
             }
             inner.task_locks.remove(&grants);
         });

@@ -130,7 +130,7 @@ impl ClientInner {
         namespace: &str,
         locks: &[(String, Token)],
         all_or_nothing: bool,
-        exit_status: i32,
+        exit_status: Option<i32>,
         deadline: Moment,
     ) -> Result<Vec<ReleasedLock>, Error> {
         let to_held_lock = |(name, token): &(String, Token)| v1::HeldLock { name: name.clone(), token: token.0 };
@@ -159,7 +159,7 @@ impl ClientInner {
         &self,
         namespace: &str,
         grants: &[GrantInfo],
-        exit_status: i32,
+        exit_status: Option<i32>,
         parent_lease: &ParentLease,
     ) {
         if grants.is_empty() {
@@ -201,10 +201,10 @@ impl ClientInner {
         &self,
         namespace: &str,
         grants: &[GrantInfo],
-        exit_status: i32,
+        exit_status: Option<i32>,
         deadline: Moment,
     ) -> Result<Vec<ReleasedLock>, Error> {
-        if let ([GrantInfo { name, token, .. }], 0) = (grants, exit_status) {
+        if let ([GrantInfo { name, token, .. }], None) = (grants, exit_status) {
             let Released { released, reason } = self.release(namespace, name, *token, deadline).await?;
             let name = name.clone();
             return Ok(vec![ReleasedLock { name, token: *token, released, reason, still_held: false }]);
@@ -213,15 +213,15 @@ impl ClientInner {
         self.release_all(namespace, &locks, false, exit_status, deadline).await
     }
 
-    /// Closes a lease or session, which ends its grants as successes.
+    /// Closes a lease or session, which ends its grants as failures.
     ///
-    /// A job that panics often drops its guard and the last handle of its session together, or is followed by a
-    /// shutdown. The close must not overtake that guard's release, so it first waits for the releases that report a
-    /// failure. It keeps half of its time for itself, because freeing the locks matters more than their history.
+    /// A job often drops its guard and the last handle of its session together, or is followed by a shutdown. The
+    /// close must not overtake that guard's release, so it first waits for the pending releases. It keeps
+    /// half of its time for itself, because freeing the locks matters more than their history.
     pub(crate) async fn close_lease(&self, lease: &LeaseId, deadline: Moment) -> Result<LeaseClosed, Error> {
-        let failures = self.pending_releases.failures();
-        if !failures.is_empty() {
-            with_timeout(self.time_until(deadline) / 2, wait_for_releases(&failures)).await;
+        let releases = self.pending_releases.all();
+        if !releases.is_empty() {
+            with_timeout(self.time_until(deadline) / 2, wait_for_releases(&releases)).await;
         }
         let request = v1::CloseLeaseRequest { lease: lease.0.clone() };
         match self.call(Operation::CloseLease(request), deadline).await?.answer {

@@ -25,34 +25,26 @@ pub(crate) struct PendingRelease {
     pub(crate) token: Token,
     /// Set by `release_in_background`. Later acquires of the lock wait for such a release before they are sent.
     pub(crate) is_background: bool,
-    /// Whether the release has an exit status other than 0.
-    reports_failure: bool,
     /// Cancelled when the release is confirmed or abandoned.
     done: CancellationToken,
 }
 
 impl PendingReleases {
     /// Marks the release of these grants as pending, until the returned value is dropped.
-    pub(crate) fn begin(
-        &self,
-        grants: &[GrantInfo],
-        is_background: bool,
-        reports_failure: bool,
-    ) -> PendingReleaseGuard {
+    pub(crate) fn begin(&self, grants: &[GrantInfo], is_background: bool) -> PendingReleaseGuard {
         let keys: Vec<_> = grants.iter().map(|grant| (grant.name.clone(), grant.token)).collect();
         let done = CancellationToken::new();
         let mut table = self.0.lock();
         table.background_count += usize::from(is_background);
         for key in &keys {
-            let release = PendingRelease { token: key.1, is_background, reports_failure, done: done.clone() };
+            let release = PendingRelease { token: key.1, is_background, done: done.clone() };
             table.by_lock.insert(key.clone(), release);
         }
         PendingReleaseGuard { releases: self.clone(), keys, is_background, done }
     }
 
-    /// Returns the releases that report a failed job.
-    pub(crate) fn failures(&self) -> Vec<PendingRelease> {
-        self.0.lock().by_lock.values().filter(|release| release.reports_failure).cloned().collect()
+    pub(crate) fn all(&self) -> Vec<PendingRelease> {
+        self.0.lock().by_lock.values().cloned().collect()
     }
 
     /// Returns the releases that an acquire of `locks` may have to wait for. Later releases are not included, so the
@@ -110,7 +102,7 @@ mod tests {
     fn acquire_of_another_lock_waits_only_at_the_limit() {
         let (releases, other) = (PendingReleases::default(), [LockSpec::exclusive("other")]);
         let grant = |token| GrantInfo { name: "a".to_owned(), mode: LockMode::Shared, token: Token(token) };
-        let begin = |token| releases.begin(&[grant(token)], true, false);
+        let begin = |token| releases.begin(&[grant(token)], true);
         let mut pending: Vec<_> = (1..).take(PENDING_RELEASES_MAX).map(begin).collect();
         assert_eq!(releases.preceding(&other).len(), 1);
         pending.pop();

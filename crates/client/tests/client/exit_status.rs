@@ -33,10 +33,31 @@ async fn panic_with(value: impl Send + 'static) {
 }
 
 /// Confirms the next release, and returns its status.
-async fn next_status(cluster: &mut FakeCluster) -> i32 {
+async fn next_status(cluster: &mut FakeCluster) -> Option<i32> {
     let (release, call) = cluster.next_release().await;
     confirm(&release, call).await;
     release.exit_status
+}
+
+/// Fails two releases and confirms the third. Returns the statuses of all that arrive before the session is closed.
+async fn statuses_before_close(cluster: &mut FakeCluster) -> Vec<Option<i32>> {
+    let mut statuses = Vec::new();
+    loop {
+        let call = cluster.next_skipping_renewals().await;
+        match call.operation.clone() {
+            Operation::Release(release) => {
+                statuses.push(release.exit_status);
+                if statuses.len() < 3 {
+                    call.fail(Code::Unavailable, "NO_LEADER").await;
+                } else {
+                    confirm(&release, call).await;
+                }
+            }
+            Operation::CloseLease(_) => break,
+            _ => {}
+        }
+    }
+    statuses
 }
 
 async fn confirm(release: &v1::ReleaseRequest, call: ReceivedCall) {
@@ -48,12 +69,12 @@ async fn confirm(release: &v1::ReleaseRequest, call: ReceivedCall) {
 async fn dropped_guard_reports_a_loss_or_a_panic_unless_its_status_is_set() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     for (max_hold, panics, set, expected) in [
-        (Duration::ZERO, false, None, 0),
-        (Duration::ZERO, true, None, 1),
-        (SHORT_HOLD, false, None, 76),
-        (SHORT_HOLD, true, None, 76),
-        (SHORT_HOLD, true, Some(3), 3),
-        (SHORT_HOLD, false, Some(0), 0),
+        (Duration::ZERO, false, None, None),
+        (Duration::ZERO, true, None, Some(1)),
+        (SHORT_HOLD, false, None, Some(76)),
+        (SHORT_HOLD, true, None, Some(76)),
+        (SHORT_HOLD, true, Some(3), Some(3)),
+        (SHORT_HOLD, false, Some(0), Some(0)),
     ] {
         let mut guard = acquire(&mut cluster, &client, max_hold).await;
         if let Some(status) = set {
@@ -69,20 +90,20 @@ async fn dropped_guard_reports_a_loss_or_a_panic_unless_its_status_is_set() {
 }
 
 #[tokio::test]
-async fn explicit_release_is_a_success_even_after_the_maximum_hold() {
+async fn explicit_release_has_no_status_even_after_the_maximum_hold() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let guard = acquire(&mut cluster, &client, SHORT_HOLD).await;
-    assert_eq!(tokio::join!(guard.release(), next_status(&mut cluster)).1, 0);
+    assert_eq!(tokio::join!(guard.release(), next_status(&mut cluster)).1, None);
     acquire(&mut cluster, &client, SHORT_HOLD).await.release_in_background();
-    assert_eq!(next_status(&mut cluster).await, 0);
+    assert_eq!(next_status(&mut cluster).await, None);
 }
 
 #[tokio::test]
-async fn guard_that_is_dropped_for_a_shutdown_is_a_success() {
+async fn guard_that_is_dropped_for_a_shutdown_has_no_status() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let guard = acquire(&mut cluster, &client, Duration::ZERO).await;
     let work = async move { assert_eq!(guard.lost().await, Loss::Closed) };
-    assert_eq!(tokio::join!(client.shutdown(TIMEOUT), work, next_status(&mut cluster)), (true, (), 0));
+    assert_eq!(tokio::join!(client.shutdown(TIMEOUT), work, next_status(&mut cluster)), (true, (), None));
 }
 
 #[tokio::test]
@@ -98,11 +119,11 @@ async fn only_the_last_guard_of_a_reentrant_lock_counts() {
         } else {
             drop(outer);
         }
-        assert_eq!(next_status(&mut cluster).await, i32::from(outer_panics));
+        assert_eq!(next_status(&mut cluster).await, outer_panics.then_some(1));
     }
 }
 
-/// Closing the session would end the grant as a success.
+/// Closing the session would end the grant as a failure, without its status.
 #[tokio::test]
 async fn session_is_closed_only_after_the_release_of_a_failed_job() {
     for is_shut_down in [false, true] {
@@ -117,22 +138,17 @@ async fn session_is_closed_only_after_the_release_of_a_failed_job() {
         } else {
             panic_with((client, guard)).await;
         }
-        let mut statuses = Vec::new();
-        loop {
-            let call = cluster.next_skipping_renewals().await;
-            match call.operation.clone() {
-                Operation::Release(release) => {
-                    statuses.push(release.exit_status);
-                    if statuses.len() < 3 {
-                        call.fail(Code::Unavailable, "NO_LEADER").await;
-                    } else {
-                        confirm(&release, call).await;
-                    }
-                }
-                Operation::CloseLease(_) => break,
-                _ => {}
-            }
-        }
-        assert_eq!(statuses, [1, 1, 1], "{is_shut_down}");
+        assert_eq!(statuses_before_close(&mut cluster).await, [Some(1); 3], "{is_shut_down}");
     }
+}
+
+/// Closing the session would turn a job that has not failed into a failure.
+#[tokio::test]
+async fn session_is_closed_only_after_a_release_without_a_status() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let guard = cluster.acquire_guard(&client, "a", 1).await;
+    let _watch = cluster.next_watch().await;
+    cluster.disable_auto_replies();
+    drop((client, guard));
+    assert_eq!(statuses_before_close(&mut cluster).await, [None; 3]);
 }

@@ -76,11 +76,9 @@ impl DeferralFixture {
 
     /// Adds ended requests whose counters are `step` apart.
     fn end_holds(&self, client: u64, count: u64, step: u64) {
-        self.apply(
-            (1..=count).map(|n| {
-                Operation::EndHold(EndHold { request: RequestId { client, counter: n * step }, exit_status: 0 })
-            }),
-        );
+        self.apply((1..=count).map(|n| {
+            Operation::EndHold(EndHold { request: RequestId { client, counter: n * step }, exit_status: None })
+        }));
     }
 
     fn state_hash(&self) -> u128 {
@@ -138,11 +136,11 @@ async fn grants_and_releases_on_quiet_node_reach_sled_within_five_seconds() {
     let lock = acquire("lock", 1, LeaseRequest::Dedicated { ttl_ms: 60_000 });
     let Outcome::Granted(granted) = apply_and_await_flush(Operation::Acquire(lock)).await else { panic!("no grant") };
     let locks = vec![HeldLock { name: "lock".into(), token: granted.grants[0].token }];
-    let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: 0 };
+    let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: None };
     apply_and_await_flush(Operation::Release(release)).await;
 
     let hold = Hold { acquire: acquire("hold", 2, LeaseRequest::Hold { ttl_ms: 60_000 }), token: None };
-    let end = EndHold { request: hold.acquire.request, exit_status: 0 };
+    let end = EndHold { request: hold.acquire.request, exit_status: None };
     assert!(matches!(apply_and_await_flush(Operation::Hold(hold)).await, Outcome::Granted(_)));
     apply_and_await_flush(Operation::EndHold(end)).await;
     stop.cancel();

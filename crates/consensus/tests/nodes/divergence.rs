@@ -173,7 +173,7 @@ async fn run_workload(node: Node, acquire: Vec<Operation>, stop: Arc<AtomicBool>
             _ => continue,
         };
         let locks = vec![HeldLock { name, token: granted.grants[0].token }];
-        let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: 0 };
+        let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: None };
         let _ = node.submit(Operation::Release(release), deadline_after(TIMEOUT)).await;
     }
 }

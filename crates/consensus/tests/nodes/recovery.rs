@@ -135,7 +135,7 @@ async fn requests_fail_without_quorum_and_succeed_once_it_returns() {
     tokio::time::timeout(Duration::from_secs(20), read).await.expect("reads should recover");
     assert!(is_held_with_token(&node, "held", token));
     let locks = vec![HeldLock { name: "held".into(), token }];
-    let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: 0 };
+    let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: None };
     let outcome = node.submit(Operation::Release(release), deadline_after(Duration::from_secs(10))).await.unwrap();
     assert!(matches!(&outcome, Outcome::Released(released) if released[0].released), "{outcome:?}");
 }

@@ -113,7 +113,7 @@ async fn release_outlives_its_caller_but_acquire_does_not() {
         let token = cluster.acquire(via, &held).await;
         let node = cluster.nodes[&via].clone();
         let locks = vec![HeldLock { name: held.clone(), token }];
-        let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: 0 };
+        let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: None };
         let mut submissions = node.new_pipeline();
         submissions.submit((), None, cluster.acquire_operation(&wanted), deadline_after(TIMEOUT));
         submissions.submit((), None, Operation::Release(release), deadline_after(TIMEOUT));

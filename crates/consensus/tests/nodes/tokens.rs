@@ -91,7 +91,7 @@ async fn raise_keeps_lease_ids_and_their_records() {
         let acquire = cluster.acquire_operation("a");
         let Ok(Outcome::Granted(granted)) = cluster.submit(1, acquire).await else { panic!("not granted") };
         let locks = vec![HeldLock { name: "a".into(), token: granted.grants[0].token }];
-        let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: 0 };
+        let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: None };
         cluster.submit(1, Operation::Release(release)).await.unwrap();
         grants.push(granted);
         tokio::time::sleep(2 * SECOND).await;

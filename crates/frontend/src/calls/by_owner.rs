@@ -120,7 +120,7 @@ impl CallHandler {
         self.check_health()?;
         let all_or_nothing = locks.len() > 1;
         let targets = ReleaseTargets::new(&locks, &self.node.state());
-        let release = Release { namespace: namespace.to_owned(), locks, all_or_nothing, exit_status: 0 };
+        let release = Release { namespace: namespace.to_owned(), locks, all_or_nothing, exit_status: None };
         let release = Operation::Release(release);
         let mut submitted = self.submit_audited(&client, release, time.deadline()).await?;
         if matches!(submitted, SubmitOutcome::Ambiguous(_)) {

@@ -61,7 +61,7 @@ impl CallHandler {
     ) -> CallResult<v1::MutexUnlockResponse> {
         let v1::HoldRequest { id, mut locks, .. } = validate::decode_handle(&message.handle)?;
         self.ping()?;
-        let ended = self.end_hold(v1::EndHoldRequest { id, exit_status: 0 }, time, client).await?;
+        let ended = self.end_hold(v1::EndHoldRequest { id, exit_status: None }, time, client).await?;
         if ended.released {
             Ok(v1::MutexUnlockResponse {})
         } else {

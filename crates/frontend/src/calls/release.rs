@@ -10,9 +10,10 @@
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
+use leasehold_state_machine::codec::exit_status_level;
 use leasehold_state_machine::{
-    FencingToken, ForceRelease, HeldLock, LEVEL_EXIT_STATUS, LEVEL_RELEASED_TOKENS, LossReason, Operation, Outcome,
-    Release, ReleaseOutcome, Role, StateMachine,
+    FencingToken, ForceRelease, HeldLock, LEVEL_RELEASED_TOKENS, LossReason, Operation, Outcome, Release,
+    ReleaseOutcome, Role, StateMachine,
 };
 
 use super::submit::SubmitReply;
@@ -61,8 +62,8 @@ impl ReleaseTargets {
 }
 
 /// Drops an exit status at a format level that would reject the release because of it (RULES.md, M125).
-pub(super) fn recordable_exit_status(exit_status: i32, level: impl FnOnce() -> u32) -> i32 {
-    if exit_status != 0 && level() >= LEVEL_EXIT_STATUS { exit_status } else { 0 }
+pub(super) fn recordable_exit_status(exit_status: Option<i32>, level: impl FnOnce() -> u32) -> Option<i32> {
+    exit_status.filter(|status| level() >= exit_status_level(*status))
 }
 
 fn ended_without_reason(lock: &ReleaseOutcome) -> bool {

@@ -65,7 +65,6 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
     let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms);
     let longest_wait_ms = lock.waiters.first().map_or(0, |waiter| waiter.waited_ms);
     let last_granted_unix_ms = history.last_run_unix_ms();
-    let last_success_unix_ms = history.last_success_unix_ms();
     let ms_since = |unix_ms: Option<u64>| now_unix_ms.saturating_sub(unix_ms.unwrap_or(history.since_unix_ms));
     let exceeds = |ms: u64, threshold_ms: u64| threshold_ms > 0 && ms > threshold_ms;
     // Runs can overlap, so the last one to end need not have the highest token.
@@ -87,9 +86,10 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
         expired: history.expired_count,
         failed_tries: 0,
         overdue: exceeds(ms_since(last_granted_unix_ms), pattern.expect_every_ms),
-        last_success_unix_ms,
-        success_overdue: exceeds(ms_since(last_success_unix_ms), pattern.expect_every_ms),
+        last_success_unix_ms: history.last_success_unix_ms,
+        success_overdue: exceeds(ms_since(history.last_nonfailure_unix_ms()), pattern.expect_every_ms),
         last_run_failed: history.has_last_run_failed(),
+        last_run_succeeded: history.has_last_run_succeeded,
         held_too_long: exceeds(held_ms, pattern.held_max_ms),
         waiting_too_long: exceeds(longest_wait_ms, pattern.wait_max_ms),
         runs: records.iter().take(runs).map(|record| convert::recorded_entry(history, record)).collect(),

@@ -23,7 +23,7 @@ pub(crate) fn recorded_entry<Grants>(history: &LockHistory<Grants>, record: &His
         reason: super::loss_reason(end.map(|end| end.reason)).into(),
         note: end.map(|end| end.note.clone()).unwrap_or_default(),
         reserved_ms: token.and_then(|token| history.reserved_ms.get(&token)).copied().unwrap_or(0),
-        exit_status: token.and_then(|token| history.exit_statuses.get(&token)).copied().unwrap_or(0),
+        exit_status: token.and_then(|token| history.exit_statuses.get(&token)).copied(),
         ..history_entry(token, &record.owner, Some(record.mode))
     }
 }

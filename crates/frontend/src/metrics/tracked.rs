@@ -12,7 +12,7 @@ use crate::activity::FailedTries;
 /// The name, the help text and the value of a metric. A lock without a value has no series.
 type LockMetric = (&'static str, &'static str, fn(&TrackedLockView<'_>) -> Option<f64>);
 
-const LOCK_METRICS: [LockMetric; 13] = [
+const LOCK_METRICS: [LockMetric; 14] = [
     ("leasehold_tracked_holders", "Holders of a tracked lock", |view| {
         Some(view.lock.as_ref().map_or(0.0, |lock| lock.holder_count as f64))
     }),
@@ -34,9 +34,16 @@ const LOCK_METRICS: [LockMetric; 13] = [
         |view| view.history.last_released_unix_ms.map(seconds),
     ),
     // Always present, so that an alert can distinguish a job without a success from a node of an older build.
-    ("leasehold_tracked_last_success_timestamp_seconds", "Unix time of a tracked lock's last success, or 0", |view| {
-        Some(view.history.last_success_unix_ms().map_or(0.0, seconds))
-    }),
+    (
+        "leasehold_tracked_last_success_timestamp_seconds",
+        "Unix time of a tracked lock's last release with the exit status 0, or 0",
+        |view| Some(view.history.last_success_unix_ms.map_or(0.0, seconds)),
+    ),
+    (
+        "leasehold_tracked_last_nonfailure_timestamp_seconds",
+        "Unix time of a tracked lock's last run that succeeded or had an unknown outcome, if any",
+        |view| view.history.last_nonfailure_unix_ms().map(seconds),
+    ),
     ("leasehold_tracked_since_timestamp_seconds", "Unix time at which tracking of a lock began", |view| {
         Some(seconds(view.history.since_unix_ms))
     }),

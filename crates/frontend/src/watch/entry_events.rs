@@ -114,7 +114,7 @@ mod tests {
                     mode: Mode::Exclusive,
                     note: String::new(),
                     reserved_ms: 5,
-                    exit_status: 0,
+                    exit_status: None,
                     lease: LeaseId(ordinal.into()),
                     owner: "o".into(),
                     reason: LossReason::Forced,

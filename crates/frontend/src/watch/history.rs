@@ -169,7 +169,7 @@ mod tests {
             reason,
             note,
             reserved_ms: 0,
-            exit_status: 0,
+            exit_status: None,
         };
 
         let lock = crate::convert::free_lock_view("default".into(), name);

@@ -184,7 +184,7 @@ mod tests {
             reason: LossReason::Expired,
             note: String::new(),
             reserved_ms: 0,
-            exit_status: 0,
+            exit_status: None,
         };
         let ended =
             |lease| EventKind::SessionEnded { lease: LeaseId(lease), owner: "me".into(), reason: LossReason::Expired };

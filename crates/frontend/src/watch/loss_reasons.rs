@@ -117,7 +117,7 @@ mod tests {
                     reason: reason.unwrap(),
                     note: String::new(),
                     reserved_ms: 0,
-                    exit_status: 0,
+                    exit_status: None,
                 },
             };
             let events = (0..).zip(tokens).map(lost).collect();

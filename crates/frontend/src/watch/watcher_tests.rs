@@ -40,7 +40,7 @@ impl FakeNode {
                 reason: LossReason::Released,
                 note: String::new(),
                 reserved_ms: 0,
-                exit_status: 0,
+                exit_status: None,
             },
         };
         let events = (0..).zip(names).map(event).collect();

@@ -32,7 +32,7 @@ async fn run_hold_calls(follower: &Server) {
         let hold = v1::HoldRequest { id: id.clone(), locks, ttl_ms: 60_000, ..Default::default() };
         let state = client.hold(hold).await.unwrap().into_inner().state;
         assert!(matches!(state, Some(State::Held(_))), "{state:?}");
-        assert!(client.end_hold(v1::EndHoldRequest { id, exit_status: 0 }).await.unwrap().into_inner().released);
+        assert!(client.end_hold(v1::EndHoldRequest { id, exit_status: None }).await.unwrap().into_inner().released);
     }
 }
 

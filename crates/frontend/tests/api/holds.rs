@@ -39,7 +39,7 @@ async fn send_hold(server: &Server, request: v1::HoldRequest) -> Result<State, S
 }
 
 async fn end_hold(server: &Server, number: u64) -> v1::EndHoldResponse {
-    let request = v1::EndHoldRequest { id: hold_id(number), exit_status: 0 };
+    let request = v1::EndHoldRequest { id: hold_id(number), exit_status: None };
     with_timeout(HoldServiceClient::new(server.channel()).end_hold(request)).await.unwrap().into_inner()
 }
 
@@ -303,7 +303,7 @@ async fn zero_id_is_rejected_by_every_api() {
     let id = "00000000-0000-0000-0000-000000000000";
     let hold = v1::HoldRequest { id: id.into(), ..hold_request(1, &["a"]) };
     assert_eq!(invalid_field(send_hold(&server, hold).await), "id");
-    let end = v1::EndHoldRequest { id: id.into(), exit_status: 0 };
+    let end = v1::EndHoldRequest { id: id.into(), exit_status: None };
     assert_eq!(invalid_field(HoldServiceClient::new(server.channel()).end_hold(end).await), "id");
     let request_id = Some(v1::RequestId { client: 0, counter: 1 });
     let acquire = v1::AcquireRequest { request_id, ..acquire_request("a", None) };
@@ -320,7 +320,7 @@ async fn responses_do_not_reveal_hold_id() {
     let shown = format!("{:?}", server.get_lock("a").await);
     assert!(!shown.contains(&hold_id(1)), "{shown}");
     let lease: LeaseId = server.get_lock("a").await.holders[0].lease.parse().unwrap();
-    let guessed = v1::EndHoldRequest { id: format!("{:032x}", lease.0), exit_status: 0 };
+    let guessed = v1::EndHoldRequest { id: format!("{:032x}", lease.0), exit_status: None };
     let ended = HoldServiceClient::new(server.channel()).end_hold(guessed).await.unwrap().into_inner();
     assert!(!ended.released && server.get_lock("a").await.holders.len() == 1, "a lease id is not a hold id");
 }
@@ -340,7 +340,7 @@ async fn only_owning_principal_can_renew_or_end_hold() {
     let mut client = HoldServiceClient::new(server.channel());
     client.hold(as_principal("ann", hold_request(1, &["a"]))).await.unwrap();
     assert_eq!(invalid_field(client.hold(as_principal("ben", hold_request(1, &["a"]))).await), "id");
-    let end = v1::EndHoldRequest { id: hold_id(1), exit_status: 0 };
+    let end = v1::EndHoldRequest { id: hold_id(1), exit_status: None };
     assert_eq!(code_and_reason(client.end_hold(as_principal("ben", end)).await).0, Code::PermissionDenied);
 }
 

@@ -55,10 +55,10 @@ async fn only_tracked_locks_with_metrics_are_exported() {
 }
 
 #[tokio::test]
-async fn failed_release_is_a_release_but_not_a_success() {
+async fn only_a_release_with_the_exit_status_0_is_a_success() {
     let server = Server::start().await;
     track(&server, "job", false).await;
-    for exit_status in [1, 0] {
+    for exit_status in [Some(1), None, Some(0)] {
         let token = server.acquire_now(acquire_request("job", None)).await.token;
         server
             .lock_client()
@@ -66,13 +66,14 @@ async fn failed_release_is_a_release_but_not_a_success() {
             .await
             .unwrap();
         let text = scrape(&server).await;
-        let [release, success] = ["release", "success"].map(|event| {
+        let [release, success, nonfailure] = ["release", "success", "nonfailure"].map(|event| {
             let series =
                 format!(r#"leasehold_tracked_last_{event}_timestamp_seconds{{namespace="default",lock="job"}}"#);
-            sample_value(&text, &series).unwrap()
+            sample_value(&text, &series)
         });
-        assert_eq!(Some(success), Some(if exit_status == 0 { release } else { 0.0 }), "{text}");
-        assert!(release > 0.0, "{text}");
+        assert_eq!(success, if exit_status == Some(0) { release } else { Some(0.0) }, "{text}");
+        assert_eq!(nonfailure, release.filter(|_| exit_status != Some(1)), "{text}");
+        assert!(release > Some(0.0), "{text}");
     }
 }
 

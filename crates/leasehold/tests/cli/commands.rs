@@ -106,7 +106,7 @@ fn multiple_locks_are_acquired_and_released_atomically() {
 
     let stale = "1";
     let none = cluster.run(["release", "a", &token(0), "b", stale, "--all-or-nothing", "-o", "json"]);
-    assert_eq!(none.code, 0, "{none:?}");
+    assert_eq!(none.code, 76, "{none:?}");
     assert_eq!((&none.json()[0]["released"], &none.json()[0]["still_held"]), (&json!(false), &json!(true)));
     assert!(none.stderr.contains("a is still held"), "{none:?}");
     let both = cluster.run(["release", "a", &token(0), "b", &token(1), "-o", "json"]).json();
@@ -340,4 +340,23 @@ fn get_reports_whether_holder_has_renewed() {
     cluster.run(["renew", grant["lease"].as_str().unwrap(), "--ttl", "2h"]).expect_success();
     expect_notice("pod-7 last renewed its lease about ");
     expect_notice(" ago (TTL 2h)\n");
+}
+
+#[test]
+fn release_of_a_lost_lock_exits_with_76() {
+    let cluster = Cluster::start();
+    let short = cluster.run(["acquire", "a", "--ttl", "100ms", "-o", "json"]).json();
+    let expired = short["token"].as_str().unwrap();
+    let (forced, _) = cluster.acquire("b");
+    cluster.run(["force-release", "b", &forced, "--reason", "stuck"]).expect_success();
+    let next = cluster.run(["acquire", "a", "--wait", "30s", "-o", "json"]).json();
+    let released = next["token"].as_str().unwrap();
+    // From the second round on, the lock's last holder is no longer the one that expired.
+    for _ in 0..2 {
+        assert_eq!(cluster.run(["release", "a", expired]).code, 76);
+        assert_eq!(cluster.run(["release", "b", &forced, "-o", "json"]).code, 76);
+        assert_eq!(cluster.run(["release", "a", released]).code, 0);
+        assert_eq!(cluster.run(["release", "a", released, "b", &forced]).code, 76);
+        cluster.run(["lock", "a", "--", "true"]).expect_success();
+    }
 }

@@ -17,7 +17,7 @@ fn empty_result_names_its_namespace_and_readable_namespaces_with_the_lock() {
         ("observe payroll --once", 0, by_name),
         ("check payroll 7", 65, by_name),
         ("renew payroll 7", 65, by_name),
-        ("release payroll 7", 0, by_name),
+        ("release payroll 7", 76, by_name),
         ("set-value payroll 7 x --version 0", 65, by_name),
         ("convert payroll 7 --to shared", 65, by_name),
         ("ls pay", 0, r#"; there are some in namespaces "billing", "reports" (see --namespace)"#),

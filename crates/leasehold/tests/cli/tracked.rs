@@ -64,7 +64,8 @@ fn exceeded_thresholds_and_failed_tries_are_shown() {
     let waiter = BackgroundProcess::start(&mut cluster.command(["acquire", "late", "--wait", "30s"]));
     eventually("all three states", || {
         let table = cluster.run(["tracked"]).stdout;
-        table.contains("late      overdue, held too long, waiting too long") && table.contains("punctual  ok")
+        table.contains("late      overdue, held too long, waiting too long")
+            && table.contains("punctual  no outcome yet")
     });
     assert_eq!(tracked(&cluster)["locks"][0]["failed_tries"], 1);
     assert!(cluster.run(["history", "late"]).stderr.contains("since the nodes started: 1, most recently at 20"));
@@ -84,10 +85,47 @@ fn exit_status_is_recorded_from_level_6() {
         }
         let table = cluster.run(["tracked"]).stdout;
         assert_eq!(table.contains("last run failed") && table.contains("exit status 127"), level == "6", "{table}");
-        assert_eq!(tracked(&cluster)["locks"][0]["last_success_unix_ms"].is_null(), level == "6");
         cluster.run(["lock", "job", "--", "true"]).expect_success();
-        assert!(cluster.run(["tracked"]).stdout.contains("job   ok"));
+        assert!(cluster.run(["tracked"]).stdout.contains("job   outcome unknown"), "0 needs level 9");
     }
+}
+
+#[test]
+fn state_is_ok_only_if_the_holder_reported_a_success() {
+    let cluster = Cluster::start();
+    cluster.run(["track", "job", "--expect-every", "1h"]).expect_success();
+    let assert_shown = |state: &str, outcome: &str| {
+        let table = cluster.run(["tracked"]).stdout;
+        assert!(table.contains(&format!("job   {state}  ")) && table.contains(outcome), "{table}");
+        tracked(&cluster)["locks"][0].take()
+    };
+    assert_shown("no outcome yet", "none in");
+
+    cluster.run(["release", "job", &cluster.acquire("job").0]).expect_success();
+    let unknown = assert_shown("outcome unknown", "released, outcome unknown");
+    assert!(unknown["last_success_unix_ms"].is_null() && unknown["last_run_succeeded"] == false, "{unknown}");
+
+    cluster.run(["lock", "job", "--", "true"]).expect_success();
+    let success = assert_shown("ok", "succeeded");
+    assert!(success["last_success_unix_ms"].is_u64() && success["runs"][0]["exit_status"] == 0, "{success}");
+
+    let session = cluster.run(["session", "open", "-o", "json"]).json()["session"].take();
+    cluster.run(["acquire", "job", "--session", session.as_str().unwrap()]).expect_success();
+    assert_shown("ok", "still held");
+    cluster.run(["session", "close", session.as_str().unwrap()]).expect_success();
+    let closed = assert_shown("last run failed", "lease closed");
+    assert_eq!(closed["last_success_unix_ms"], success["last_success_unix_ms"]);
+}
+
+#[test]
+fn unknown_outcome_satisfies_expect_every() {
+    let cluster = Cluster::start();
+    cluster.run(["track", "job", "--expect-every", "2s"]).expect_success();
+    eventually("a success is overdue", || tracked(&cluster)["locks"][0]["success_overdue"] == true);
+    eventually("a plain release ends that", || {
+        cluster.run(["release", "job", &cluster.acquire("job").0]).expect_success();
+        tracked(&cluster)["locks"][0]["success_overdue"] == false
+    });
 }
 
 #[test]

@@ -75,6 +75,8 @@ impl LockHistory<GrantRecords> {
             reserved_ms: self.reserved_ms.clone(),
             exit_statuses: self.exit_statuses.clone(),
             failure_streak: self.failure_streak,
+            last_success_unix_ms: self.last_success_unix_ms,
+            has_last_run_succeeded: self.has_last_run_succeeded,
             ..fixed_fields
         }
     }

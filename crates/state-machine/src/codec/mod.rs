@@ -5,12 +5,14 @@
 //! them. FORMAT.md describes the layout of all stored data.
 
 mod batch;
+mod exit_status;
 mod grant_records;
 mod outcome;
 pub(crate) mod tail;
 mod value;
 
 pub use batch::*;
+pub use exit_status::exit_status_level;
 pub use grant_records::GrantRecords;
 pub use outcome::*;
 pub use value::*;

@@ -7,7 +7,7 @@ use crate::tables::keys::LockKey;
 use crate::tables::rows::{Grant, Waiter};
 use crate::{
     FailureStreak, FencingToken, GrantOutcome, HISTORY_GRANTS_MAX, HISTORY_NOTE_BYTES_MAX, HISTORY_WAITS_MAX,
-    HistoryRecord, LEVEL_RESERVATION_RECORDS, LossReason, RecordEnd, truncated,
+    HistoryRecord, LEVEL_REPORTED_SUCCESS, LEVEL_RESERVATION_RECORDS, LossReason, RecordEnd, truncated,
 };
 
 impl StateMachine {
@@ -18,16 +18,16 @@ impl StateMachine {
 
     /// Runs a release. The status applies to every grant that it releases, including the other grants of a hold.
     #[inline]
-    pub(super) fn with_exit_status<T>(&mut self, exit_status: i32, release: impl FnOnce(&mut Self) -> T) -> T {
-        self.exit_status = exit_status;
+    pub(super) fn with_exit_status<T>(&mut self, exit_status: Option<i32>, release: impl FnOnce(&mut Self) -> T) -> T {
+        let outer = std::mem::replace(&mut self.exit_status, exit_status);
         let outcome = release(self);
-        self.exit_status = 0;
+        self.exit_status = outer;
         outcome
     }
 
     /// Returns the exit status of a grant that ends now. A release can also expire or cancel grants, which have none.
-    pub(super) fn exit_status_for(&self, reason: LossReason) -> i32 {
-        if reason == LossReason::Released { self.exit_status } else { 0 }
+    pub(super) fn exit_status_for(&self, reason: LossReason) -> Option<i32> {
+        if reason == LossReason::Released { self.exit_status } else { None }
     }
 
     #[inline]
@@ -67,20 +67,31 @@ impl StateMachine {
     ) {
         let Some(row) = self.tables.tracked().find(lock) else { return };
         let (unix_ms, exit_status) = (self.tables.unix_ms(), self.exit_status_for(reason));
+        let counts_losses = self.level() >= LEVEL_REPORTED_SUCCESS;
+        let is_failure = match reason {
+            LossReason::Released => Some(exit_status.is_some_and(|status| status != 0)),
+            LossReason::LeaseClosed => Some(counts_losses),
+            LossReason::Expired | LossReason::Forced => counts_losses.then_some(true),
+            LossReason::Cancelled | LossReason::Converted => None,
+        };
         let history = self.tables.history_mut(row);
-        match reason {
-            LossReason::Released | LossReason::LeaseClosed => {
-                history.failure_streak =
-                    (exit_status != 0).then(|| FailureStreak { last_success_unix_ms: history.last_success_unix_ms() });
-                history.last_released_unix_ms = Some(unix_ms);
+        if let Some(is_failure) = is_failure {
+            let last_nonfailure_unix_ms = history.last_nonfailure_unix_ms();
+            history.failure_streak = is_failure.then_some(FailureStreak { last_nonfailure_unix_ms });
+            history.has_last_run_succeeded = exit_status == Some(0);
+            if history.has_last_run_succeeded {
+                history.last_success_unix_ms = Some(unix_ms);
             }
+        }
+        match reason {
+            LossReason::Released | LossReason::LeaseClosed => history.last_released_unix_ms = Some(unix_ms),
             LossReason::Expired => history.expired_count = history.expired_count.saturating_add(1),
             LossReason::Cancelled | LossReason::Forced | LossReason::Converted => {}
         }
         if let Some(record) = history.grants.current_mut(token) {
             let note = truncated(note, HISTORY_NOTE_BYTES_MAX).to_owned();
             record.end = Some(RecordEnd { unix_ms, held_ms, reason, note });
-            if exit_status != 0 {
+            if let Some(exit_status) = exit_status {
                 insert_newest(&mut history.exit_statuses, token, exit_status);
             }
         }

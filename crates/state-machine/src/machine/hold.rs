@@ -12,8 +12,8 @@ use crate::tables::rows::{self, Request, RequestState};
 use crate::validate::{self, invalid_field};
 use crate::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LeaseRequest, LogTime, LossReason, Outcome,
-    Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS, LeaseRequest, LogTime,
+    LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 /// The attempt number under which the end of a hold is recorded. No attempt can supersede it.
@@ -41,7 +41,8 @@ impl StateMachine {
                 if attempt == FINAL_ATTEMPT || token.is_some() =>
             {
                 let ended = EndedOutcome { reason: *reason, token: rows::to_fencing_token(*token) };
-                self.record_hold_end(id, body_hash, ended);
+                let attempt = self.attempt_before_release_by_token(id).unwrap_or(FINAL_ATTEMPT);
+                self.record_hold_end(id, attempt, body_hash, ended);
                 Ok(Outcome::Ended(ended))
             }
             _ if hold.token.is_some() => Err(self.not_held_rejection(hold)),
@@ -128,6 +129,7 @@ impl StateMachine {
         self.tables.set_current_client(id.client);
         self.expire_request_if_due(id);
         self.grant_freed_locks();
+        let lost_attempt = self.attempt_before_release_by_token(id);
         let existing = self.tables.requests().get(&id).cloned();
         let body_hash = existing.as_ref().and_then(|existing| existing.body_hash);
         let (reason, token) = match existing.map(|existing| existing.state) {
@@ -151,21 +153,32 @@ impl StateMachine {
             Some(RequestState::Ended { reason, token: Some(token), .. }) => (reason, Some(FencingToken(token.get()))),
             Some(RequestState::Ended { .. }) => (LossReason::Released, None),
         };
-        self.record_hold_end(id, body_hash, EndedOutcome { reason, token });
-        let reason = (reason != LossReason::Released).then_some(reason);
+        self.record_hold_end(id, lost_attempt.unwrap_or(FINAL_ATTEMPT), body_hash, EndedOutcome { reason, token });
+        let reason = (reason != LossReason::Released || lost_attempt.is_some()).then_some(reason);
         // An unknown id may belong to a hold that expired long ago.
         let is_unknown = body_hash.is_none() && self.level() >= LEVEL_HOLD_SEND_ORDER;
         let released = reason.is_none() && !is_unknown;
         Ok(Outcome::Released(vec![ReleaseOutcome { released, reason, still_held: false }]))
     }
 
-    /// Records the end of a hold under `FINAL_ATTEMPT`.
-    fn record_hold_end(&mut self, id: RequestId, body_hash: Option<BodyHash>, ended: EndedOutcome) {
+    /// Returns the attempt number of a hold that a release by token has ended, or `None` for any other hold (M136).
+    ///
+    /// `EndHold` must tell such a loss from its own retry, and both leave the reason `Released`. They differ in the
+    /// attempt: `EndHold` records `FINAL_ATTEMPT`, and a release by token leaves the number as it was. Later requests
+    /// must therefore keep that number. They acquire nothing even so, because the record has a token.
+    fn attempt_before_release_by_token(&self, id: RequestId) -> Option<Attempt> {
+        let Request { attempt, state, .. } = self.tables.requests().get(&id)?;
+        let is_released = matches!(state, RequestState::Ended { reason: LossReason::Released, token: Some(_), .. });
+        (is_released && *attempt != FINAL_ATTEMPT && self.level() >= LEVEL_REPORTED_SUCCESS).then_some(*attempt)
+    }
+
+    /// Records the end of a hold, and restarts the retention of that record.
+    fn record_hold_end(&mut self, id: RequestId, attempt: Attempt, body_hash: Option<BodyHash>, ended: EndedOutcome) {
         if self.low_water_mark_above(id).is_none() {
             let until =
                 if body_hash.is_none() { self.early_release_retention_deadline(id) } else { self.retention_deadline() };
             let state = RequestState::ended(ended.reason, ended.token, until);
-            self.tables.upsert_request(id, Request::new(FINAL_ATTEMPT, body_hash, state));
+            self.tables.upsert_request(id, Request::new(attempt, body_hash, state));
         }
         self.update_low_water_mark(id.client, 0);
     }

@@ -1,7 +1,13 @@
 use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
 use crate::validate;
-use crate::{FencingToken, LEVEL_RELEASED_TOKENS, LossReason, Outcome, Rejection, Release, ReleaseOutcome};
+use crate::{
+    FencingToken, LEVEL_RELEASED_TOKENS, LEVEL_REPORTED_SUCCESS, LossReason, Outcome, Rejection, Release,
+    ReleaseOutcome,
+};
+
+/// The exit status of a job that has lost its lock, as with `leasehold lock`.
+const EXIT_STATUS_LOST: i32 = 76;
 
 impl StateMachine {
     /// Ends grants by token; the locks are granted to waiters in the same entry. A grant that has already ended is not
@@ -33,12 +39,20 @@ impl StateMachine {
         match status {
             GrantStatus::Ended(reason) => ReleaseOutcome { released: false, reason, still_held: false },
             GrantStatus::Held => {
-                self.end_grant(token, LossReason::Released, "");
+                let exit_status = if self.is_loss_of_hold(token) { Some(EXIT_STATUS_LOST) } else { self.exit_status };
+                self.with_exit_status(exit_status, |this| this.end_grant(token, LossReason::Released, ""));
                 if self.level() >= LEVEL_RELEASED_TOKENS {
                     self.tables.record_released_token(token);
                 }
                 ReleaseOutcome { released: true, reason: None, still_held: false }
             }
         }
+    }
+
+    /// The client of a hold releases it by its id, so a release by token is a loss for that client (M136).
+    fn is_loss_of_hold(&self, token: FencingToken) -> bool {
+        let grant = self.tables.grants().get(&token);
+        self.level() >= LEVEL_REPORTED_SUCCESS
+            && grant.is_some_and(|grant| self.tables.lease_of(grant).value.renewal_state.is_hold())
     }
 }

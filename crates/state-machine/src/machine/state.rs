@@ -36,8 +36,8 @@ pub struct StateMachine {
     pub(super) holder_list_bytes_left: usize,
     /// The sender of the current command.
     pub(super) identity: ClientIdentity,
-    /// The exit status of the current command, if that is a release. Otherwise 0.
-    pub(super) exit_status: i32,
+    /// The exit status of the current command, if that is a release that has one.
+    pub(super) exit_status: Option<i32>,
     /// The events emitted so far by the current entry.
     pub(super) events: Vec<Event>,
     /// True while an entry is being applied. Remains true if `apply` panics.

@@ -101,7 +101,7 @@ fn release_accepts_max_number_of_locks() {
     });
     let mut locks: Vec<HeldLock> = held.collect();
     let release = |locks| {
-        Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false, exit_status: 0 })
+        Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false, exit_status: None })
     };
     assert!(matches!(log.expect_rejected(0, release(locks.clone())), Rejection::Invalid { .. }));
     locks.pop();

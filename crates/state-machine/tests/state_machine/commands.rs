@@ -83,7 +83,7 @@ fn invalid_field_is_reported_and_state_is_unchanged() {
             namespace: namespace.into(),
             locks: vec![HeldLock { name: name.into(), token: FencingToken(COUNTER_START) }],
             all_or_nothing: false,
-            exit_status: 0,
+            exit_status: None,
         };
         assert_eq!(invalid_field(&log.expect_rejected(1, Operation::Release(bad))), expected);
     }

@@ -208,7 +208,7 @@ pub fn cancel(request: RequestId, attempt: u32) -> Operation {
 
 pub fn release(name: &str, token: FencingToken) -> Operation {
     let locks = vec![HeldLock { name: name.into(), token }];
-    Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false, exit_status: 0 })
+    Operation::Release(Release { namespace: NAMESPACE.into(), locks, all_or_nothing: false, exit_status: None })
 }
 
 /// Returns the outcome of a successful release.

@@ -75,7 +75,7 @@ impl Generator {
         match (self.below(17), request, grant) {
             (0, Some(acquire), _) => to_operation(Acquire { attempt: self.pick(&[1, 2]), ..acquire }),
             (1, Some(acquire), _) => cancel(acquire.request, 1),
-            (2, Some(acquire), _) => Operation::EndHold(EndHold { request: acquire.request, exit_status: 0 }),
+            (2, Some(acquire), _) => Operation::EndHold(EndHold { request: acquire.request, exit_status: None }),
             (3, _, Some((lock, _))) => release(&lock.name, lock.token),
             (4, _, Some((lock, _))) => force_release(&lock.name, lock.token),
             (5, _, Some((lock, _))) => Operation::UpdateGrant(Box::new(self.update(lock))),

@@ -139,11 +139,14 @@ fn largest_row_is_below_34_kib() {
         is_confidential: true,
         reserved_ms: (0..HISTORY_GRANTS_MAX as u64).map(|n| (FencingToken(max - n), max)).collect(),
         exit_statuses: (0..HISTORY_GRANTS_MAX as u64).map(|n| (FencingToken(max - n), i32::MIN)).collect(),
-        failure_streak: Some(FailureStreak { last_success_unix_ms: Some(max) }),
+        failure_streak: Some(FailureStreak { last_nonfailure_unix_ms: Some(max) }),
+        last_success_unix_ms: Some(max),
+        has_last_run_succeeded: true,
     };
     let failures = (3_u8, &history.exit_statuses, 4_u8, history.failure_streak);
-    let tail = (1_u8, history.is_confidential, 2_u8, &history.reserved_ms, failures);
-    assert_eq!(codec::encode(&(&history, tail)).len(), 34_688);
+    let successes = (5_u8, history.last_success_unix_ms, 6_u8, history.has_last_run_succeeded);
+    let tail = (1_u8, history.is_confidential, 2_u8, &history.reserved_ms, failures, successes);
+    assert_eq!(codec::encode(&(&history, tail)).len(), 34_701);
 }
 
 #[test]

@@ -325,7 +325,7 @@ fn gen_release(choices: &mut Choices<'_>, history: &CommandHistory) -> Operation
         );
     }
     // Derived from the token, so that the corpus keeps its meaning.
-    let exit_status = i32::from(locks.first().is_some_and(|lock| lock.token.0 % 5 == 0));
+    let exit_status = locks.first().and_then(|lock| [Some(1), Some(0), None, None, None][(lock.token.0 % 5) as usize]);
     Operation::Release(Release { namespace, locks, all_or_nothing: choices.one_in(4), exit_status })
 }
 

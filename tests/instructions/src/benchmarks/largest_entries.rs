@@ -99,7 +99,7 @@ pub(super) fn release_many() -> u64 {
             namespace: "a".to_owned(),
             locks: locks.to_vec(),
             all_or_nothing: false,
-            exit_status: 0,
+            exit_status: None,
         })
     };
     let operations = fill_entry(held.chunks(1_024).map(release));
@@ -188,7 +188,7 @@ pub(super) fn grant_shared_waiters() -> u64 {
     }
     let locks = vec![HeldLock { name: "0".to_owned(), token: granted_tokens(&held)[0] }];
     let release =
-        Operation::Release(Release { namespace: "a".to_owned(), locks, all_or_nothing: false, exit_status: 0 });
+        Operation::Release(Release { namespace: "a".to_owned(), locks, all_or_nothing: false, exit_status: None });
     let events = measure_apply(&mut log, vec![release]).events;
     assert!(events.iter().filter(|event| matches!(event.kind, EventKind::Granted { .. })).count() > 1_000);
     1

@@ -103,7 +103,7 @@ pub(crate) fn release_contended_lock(token: FencingToken) -> Operation {
 
 fn release_op(name: String, token: FencingToken) -> Operation {
     let locks = vec![HeldLock { name, token }];
-    Operation::Release(Release { namespace: "default".to_owned(), locks, all_or_nothing: false, exit_status: 0 })
+    Operation::Release(Release { namespace: "default".to_owned(), locks, all_or_nothing: false, exit_status: None })
 }
 
 pub(crate) fn session_id(client_id: u64) -> LeaseId {

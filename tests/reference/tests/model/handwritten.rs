@@ -115,7 +115,7 @@ impl Harness {
         let locks = vec![HeldLock { name: name.into(), token }];
         self.apply(
             at,
-            Operation::Release(Release { namespace: "app".into(), locks, all_or_nothing: false, exit_status: 0 }),
+            Operation::Release(Release { namespace: "app".into(), locks, all_or_nothing: false, exit_status: None }),
         )
     }
 

@@ -137,12 +137,12 @@ pub enum Step {
     /// Ends an earlier hold, or one that has not started yet.
     EndHold {
         nth_last: Option<usize>,
-        exit_status: i32,
+        exit_status: Option<i32>,
     },
     Release {
         tokens: Vec<TokenSelector>,
         all_or_nothing: bool,
-        exit_status: i32,
+        exit_status: Option<i32>,
         mutation: Option<Index>,
     },
     Renew {

@@ -162,7 +162,8 @@ fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
             low_water_mark_lag: mark_distance,
             change_body,
         });
-    let exit_status = || prop_oneof![6 => Just(0), 1 => Just(1), 1 => any::<i32>()];
+    let exit_status =
+        || prop_oneof![6 => Just(None), 2 => Just(Some(0)), 1 => Just(Some(1)), 1 => any::<i32>().prop_map(Some)];
     let release = (
         prop_oneof![8 => prop::collection::vec(token_strategy(), 1), 2 => prop::collection::vec(token_strategy(), 1..4)],
         any::<bool>(),

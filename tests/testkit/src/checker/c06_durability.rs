@@ -178,7 +178,7 @@ mod tests {
         let renewal = Operation::Hold(Hold { acquire, token: Some(FencingToken(1)) });
         let history = |released| {
             let outcome = Outcome::Released(vec![ReleaseOutcome { released, reason: None, still_held: false }]);
-            let end = Operation::EndHold(EndHold { request: request_id(1), exit_status: 0 });
+            let end = Operation::EndHold(EndHold { request: request_id(1), exit_status: None });
             let log = Fixture::default().log_bootstrap().log_entry(25, renewal.clone(), granted_outcome("a", 1));
             let fixture = log.log_entry(30, end, outcome).finish_node_log(1).with_grant("a", 1, 5, 12);
             fixture.with_renewal("a", 1, 24, 26).with_release("a", 1, 29, 31)

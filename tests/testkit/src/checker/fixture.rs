@@ -207,7 +207,7 @@ impl Fixture {
             namespace: "default".into(),
             locks,
             all_or_nothing: false,
-            exit_status: 0,
+            exit_status: None,
         };
         let reason = (!released).then_some(LossReason::Released);
         let released = ReleaseOutcome { released, reason, still_held: false };

@@ -18,7 +18,7 @@ from .engine import Engine, exit_error
 from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, lock_lost
 from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
 from .reporter import Reporter
-from .state_machine import FAILED, FAILED_STATUS, HELD, LOST, LOST_STATUS, MAX_HOLD, RELEASED, WAITING, StateMachine
+from .state_machine import FAILED, HELD, LOST, LOST_STATUS, MAX_HOLD, RELEASED, WAITING, StateMachine
 
 # A queued hold is lost for these reasons if the client was inactive for too long, as in a suspend. The wait then restarts.
 RESTART_REASONS = ("expired", "unknown")
@@ -46,7 +46,7 @@ class Hold:
     """Whether the exit has followed that interrupt."""
     is_block_running = False
     """Whether a `with` block has acquired the locks, and has not ended."""
-    _exit_status = 0
+    _exit_status: Optional[int] = None
 
     def __init__(
         self,
@@ -184,12 +184,12 @@ class Hold:
             raise exit_error()
         return self.error()
 
-    def end_block(self, has_failed: bool) -> None:
+    def end_block(self, exit_status: Optional[int]) -> None:
         """Records the ending of the outermost `with` block for the release, unless the block has released the locks itself."""
         if self.is_in_use:
             # The exit makes `state` report a loss, too, but only to stop the work.
             is_lost = self.state() == LOST and (self._is_expired or self._published_state[0] == LOST)
-            self._exit_status = LOST_STATUS if is_lost else FAILED_STATUS if has_failed else 0
+            self._exit_status = LOST_STATUS if is_lost else exit_status
         self.is_block_running = False
 
     def interrupt(self, has_exit_begun: Callable[[], bool]) -> None:
@@ -206,7 +206,7 @@ class Hold:
     def release_body(self) -> Mapping[str, object]:
         """Returns the request that releases the locks, for a sender other than the state machine."""
         status = self._machine.exit_status or self._exit_status
-        return {"id": self._fields["id"], **({"exit_status": status} if status else {})}
+        return {"id": self._fields["id"], **({} if status is None else {"exit_status": status})}
 
     def release(self) -> None:
         """Releases the locks or cancels the wait. Returns immediately; `done` is set on completion."""

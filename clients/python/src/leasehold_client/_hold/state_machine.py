@@ -15,8 +15,8 @@ from .._selection.responses import FINAL, NEW, ONGOING, RENEWAL, ErrorResponse
 
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
 MAX_HOLD = "max_hold"
-# The exit statuses of a block that has raised, and of one that has lost its lock.
-FAILED_STATUS, LOST_STATUS = 1, 76
+# The exit statuses of a block that has returned, of one that has raised, and of one that has lost its lock.
+SUCCESS_STATUS, FAILED_STATUS, LOST_STATUS = 0, 1, 76
 
 # The duration of a long poll: this fraction of the TTL, up to the maximum.
 LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX = 1 / 6, 10_000.0
@@ -57,8 +57,8 @@ class StateMachine:
         """Whether a held lock is renewed. If not, it lapses at the local deadline."""
         self.is_block_running = False
         """Whether a `with` block is using the locks. The release after a loss does not wait for its end, and must report a failure."""
-        self.exit_status = 0
-        """Sent with the release, unless it is 0 or a node has rejected it."""
+        self.exit_status: Optional[int] = None
+        """Sent with the release, unless it is None or a node has rejected it."""
         self._is_status_rejected = False
         self.failure: Optional[Failure] = None
         """The highest-ranked failure since the last successful response."""
@@ -249,7 +249,7 @@ class StateMachine:
                 is_long_poll = self.is_node_responsive and self.may_long_poll and not self._is_state_stale
                 wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if is_long_poll else 0.0
                 body["wait_ms"] = int(wait)
-        elif self.exit_status and not self._is_status_rejected:
+        elif self.exit_status is not None and not self._is_status_rejected:
             body["exit_status"] = self.exit_status
         kind = RENEWAL if self.state == HELD else NEW if self.state == WAITING and not self.has_response else ONGOING
         request = Request(self._request_count, kind, self._path, body, now, wait, now + wait + self._response_timeout, "")

@@ -132,18 +132,19 @@ impl<'a> From<&'a State> for HoldJson<'a> {
 
 pub(super) fn parse_end_hold_request(mut fields: JsonFields) -> Result<v1::EndHoldRequest, CallError> {
     let id = fields.take_string("id")?;
-    let exit_status = fields.take("exit_status")?.map_or(0, |value| parse_exit_status(&value));
+    let exit_status = fields.take("exit_status")?.and_then(|value| parse_exit_status(&value));
     fields.finish()?;
     Ok(v1::EndHoldRequest { id, exit_status })
 }
 
-/// An invalid status must neither keep the lock held nor count as a success, so it becomes -1.
-fn parse_exit_status(value: &serde_json::Value) -> i32 {
+/// An invalid status must neither keep the lock held nor count as a success, so it becomes -1. An empty one,
+/// as from an unset shell variable, is no status.
+fn parse_exit_status(value: &serde_json::Value) -> Option<i32> {
     let text = value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned());
     let digits = text.strip_suffix(".0").unwrap_or(&text);
     // Windows reports exit codes as unsigned 32-bit numbers.
     let status = digits.parse().or_else(|_| digits.parse().map(u32::cast_signed));
-    if text.is_empty() { 0 } else { status.unwrap_or(-1) }
+    (!text.is_empty()).then(|| status.unwrap_or(-1))
 }
 
 pub(super) fn parse_hold_request(mut fields: JsonFields) -> Result<v1::HoldRequest, CallError> {

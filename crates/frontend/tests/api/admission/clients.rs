@@ -150,7 +150,7 @@ impl Client {
         if self == Self::GrpcHold {
             let mut client = HoldServiceClient::new(server.channel());
             if class == Class::Release {
-                return grpc_reply(client.end_hold(v1::EndHoldRequest { id, exit_status: 0 }).await);
+                return grpc_reply(client.end_hold(v1::EndHoldRequest { id, exit_status: None }).await);
             }
             let (locks, token) = (acquire_request(&request.name(), None).locks, token.unwrap_or(0));
             let hold =

@@ -35,7 +35,7 @@ async fn same_request_acquires_and_renews_lock() {
 async fn any_exit_status_releases_the_lock() {
     let server = Server::start().await;
     for (number, (sent, recorded)) in (1..).zip([
-        (json!(0), Value::Null),
+        (json!(0), json!(0)),
         (json!(""), Value::Null),
         (json!(3), json!(3)),
         (json!(2.0), json!(2)),

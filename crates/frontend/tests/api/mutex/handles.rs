@@ -38,6 +38,26 @@ async fn expired_lock_stays_lost() {
 }
 
 #[tokio::test]
+async fn lock_that_was_released_by_its_token_stays_lost() {
+    let server = Server::start().await;
+    let locked = lock(&server, lock_request("a")).await.unwrap();
+    server.lock_client().release(crate::server::release_request("a", locked.fencing_token)).await.unwrap();
+    for _ in 0..2 {
+        assert_lost(unlock(&server, &locked.handle).await, "it was released");
+        assert_lost(renew(&server, &locked.handle).await, "it was released");
+    }
+}
+
+#[tokio::test]
+async fn unlock_reports_no_exit_status() {
+    let server = Server::start().await;
+    unlock(&server, &lock(&server, lock_request("a")).await.unwrap().handle).await.unwrap();
+    let request = v1::HistoryRequest { name: "a".into(), ..Default::default() };
+    let entry = server.lock_client().history(request).await.unwrap().into_inner().entries.remove(0);
+    assert_eq!((entry.reason(), entry.exit_status), (v1::LossReason::Released, None));
+}
+
+#[tokio::test]
 async fn force_released_lock_is_lost() {
     let server = Server::start().await;
     let locked = lock(&server, lock_request("a")).await.unwrap();

@@ -249,7 +249,7 @@ impl Probe<'_> {
                 self.is_held().await
             }
             "EndHold" => {
-                let end = v1::EndHoldRequest { id: self.prepare_hold().await, exit_status: 0 };
+                let end = v1::EndHoldRequest { id: self.prepare_hold().await, exit_status: None };
                 client.call_grpc::<_, v1::EndHoldResponse>("HoldService/EndHold", end).await?.released
             }
             "Status" => !client.call_grpc::<_, v1::StatusResponse>(&method, ()).await?.nodes.is_empty(),

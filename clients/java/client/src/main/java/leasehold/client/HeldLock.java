@@ -13,7 +13,7 @@ import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.Hold;
 import leasehold.client.internal.hold.HoldHandle;
-import leasehold.client.internal.hold.TaskFailures;
+import leasehold.client.internal.hold.TaskOutcomes;
 import leasehold.client.internal.selection.Constants;
 
 /**
@@ -29,7 +29,13 @@ public final class HeldLock implements AutoCloseable {
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     static {
-        TaskFailures.setRecorder((lock, error) -> ((HeldLock) lock).recordFailure(error, false));
+        TaskOutcomes.setRecorder((lock, error) -> {
+            if (error == null) {
+                ((HeldLock) lock).handle.markSucceeded();
+            } else {
+                ((HeldLock) lock).recordFailure(error, false);
+            }
+        });
     }
 
     private final Engine engine;
@@ -172,8 +178,8 @@ public final class HeldLock implements AutoCloseable {
      * <p>Waits up to 3 s for a node to confirm the release, and then logs a warning and keeps retrying in the
      * background.
      *
-     * <p>The lock's history shows a success unless the lock was lost, because a try-with-resources statement does not
-     * pass on its exception. To record a failure, use {@link LockRequest#run}.
+     * <p>The lock's history shows an unknown outcome unless the lock was lost, because a try-with-resources statement
+     * does not pass on its exception. To record a success or a failure, use {@link LockRequest#run}.
      *
      * @throws LockLostException if the lock was already lost, unless {@link #check} has reported the loss
      */
@@ -215,6 +221,12 @@ public final class HeldLock implements AutoCloseable {
     HeldLock beginTask() {
         isTaskOutcomeKnown = true;
         return interruptOnLoss();
+    }
+
+    /** Closes the lock after the task holding it has returned. */
+    void closeAfterSuccess() {
+        handle.markSucceeded();
+        close();
     }
 
     /**

@@ -161,8 +161,8 @@ public final class LockRequest {
      * Acquires the lock, runs the work on the calling thread, and releases the lock. The thread is interrupted if the
      * lock is lost.
      *
-     * <p>The lock's history shows a failure if the work throws or the lock is lost. Work that is interrupted, or that
-     * stops because the client is closing, has not failed.
+     * <p>The lock's history shows a success if the work returns, and a failure if it throws or the lock is lost. Work
+     * that is interrupted, or that throws because the client is closing, has an unknown outcome.
      *
      * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. Work that then returns releases the lock at
      * once. Work that then throws any exception leaves the lock to expire, unless no other thread is running.
@@ -187,7 +187,7 @@ public final class LockRequest {
             lock.closeAfterFailure(error, false);
             throw error;
         }
-        lock.close();
+        lock.closeAfterSuccess();
         return result;
     }
 
@@ -319,7 +319,7 @@ public final class LockRequest {
     private static <T> void finishTask(HeldLock lock, T value, Throwable failure, CompletableFuture<T> result) {
         try {
             if (failure == null) {
-                lock.close();
+                lock.closeAfterSuccess();
                 result.complete(value);
             } else {
                 var cause = failure instanceof CompletionException && failure.getCause() != null

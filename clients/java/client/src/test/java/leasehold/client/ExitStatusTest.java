@@ -1,6 +1,7 @@
 package leasehold.client;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import java.io.IOException;
@@ -29,7 +30,7 @@ class ExitStatusTest {
         locks.close();
     }
 
-    private int statusOfThrowing(LockRequest.Work<Exception> work) throws Exception {
+    private Integer statusOfThrowing(LockRequest.Work<Exception> work) throws Exception {
         assertThrows(Throwable.class, () -> locks.run(name, work));
         return NODE.awaitExitStatus(name);
     }
@@ -43,7 +44,7 @@ class ExitStatusTest {
 
     @Test
     void wrappedInterruptIsNoFailure() throws Exception {
-        assertEquals(0, statusOfThrowing(lock -> {
+        assertNull(statusOfThrowing(lock -> {
             throw new IllegalStateException(new InterruptedException());
         }));
     }
@@ -67,7 +68,7 @@ class ExitStatusTest {
                     lock.check();
                 }));
         held.get().close();
-        assertEquals(0, NODE.awaitExitStatus(name));
+        assertNull(NODE.awaitExitStatus(name));
     }
 
     @Test
@@ -89,7 +90,7 @@ class ExitStatusTest {
         started.get();
         result.cancel(false);
         task.cancel(false);
-        assertEquals(0, NODE.awaitExitStatus(name));
+        assertNull(NODE.awaitExitStatus(name));
     }
 
     @Test
@@ -98,6 +99,22 @@ class ExitStatusTest {
             lock.closeAfter(Duration.ofSeconds(2));
             throw new IOException("the work failed");
         }));
+    }
+
+    @Test
+    void asyncTaskThatCompletesIsSuccess() throws Exception {
+        locks.exclusive(name).callAsync(CompletableFuture::completedFuture).get();
+        assertEquals(0, NODE.awaitExitStatus(name));
+    }
+
+    @Test
+    void tryWithResourcesThatThrowsHasNoStatus() throws Exception {
+        assertThrows(IOException.class, () -> {
+            try (var lock = locks.acquire(name)) {
+                throw new IOException("the work under " + lock + " failed");
+            }
+        });
+        assertNull(NODE.awaitExitStatus(name));
     }
 
     @Test

@@ -90,11 +90,11 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
                 .waitFor();
     }
 
-    /** Waits for the release of a lock that has had one holder, and returns the exit status in its history. */
-    public int awaitExitStatus(String name) throws InterruptedException {
+    /** Waits for the release of a lock that has had one holder, and returns the exit status in its history, if any. */
+    public Integer awaitExitStatus(String name) throws InterruptedException {
         Conditions.waitUntil(() -> history(name).contains("\"reason\":\"released\""));
         var status = EXIT_STATUS.matcher(history(name));
-        return status.find() ? Integer.parseInt(status.group(1)) : 0;
+        return status.find() ? Integer.valueOf(status.group(1)) : null;
     }
 
     String history(String name) {

@@ -29,7 +29,7 @@ import org.springframework.scheduling.TaskScheduler;
  * for as long as it is held, unless it is given an explicit TTL. If the lock was lost, {@code unlock} throws a
  * {@link LockLostException}, but see {@link #setConcurrentModificationOnLoss}.
  *
- * <p>If the task of an outermost {@code executeLocked} throws, the lock's history shows a failure.
+ * <p>The lock's history shows whether the task of an outermost {@code executeLocked} has returned or thrown.
  */
 public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>, RenewableLockRegistry<Lock> {
     private final Locks locks;
@@ -83,7 +83,7 @@ public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>,
     @Override
     public <T, E extends Throwable> T executeLocked(Object lockKey, CheckedCallable<T, E> task)
             throws E, InterruptedException {
-        return ExpirableLockRegistry.super.executeLocked(lockKey, reportingFailure(lockKey, task));
+        return ExpirableLockRegistry.super.executeLocked(lockKey, reportingOutcome(lockKey, task));
     }
 
     @Override
@@ -95,7 +95,7 @@ public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>,
     @Override
     public <T, E extends Throwable> T executeLocked(Object lockKey, Duration waitTime, CheckedCallable<T, E> task)
             throws E, InterruptedException, TimeoutException {
-        return ExpirableLockRegistry.super.executeLocked(lockKey, waitTime, reportingFailure(lockKey, task));
+        return ExpirableLockRegistry.super.executeLocked(lockKey, waitTime, reportingOutcome(lockKey, task));
     }
 
     /**
@@ -142,7 +142,7 @@ public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>,
         return isConcurrentModificationOnLoss ? new ConcurrentModificationException(lost.getMessage(), lost) : lost;
     }
 
-    private <T, E extends Throwable> CheckedCallable<T, E> reportingFailure(
+    private <T, E extends Throwable> CheckedCallable<T, E> reportingOutcome(
             Object lockKey, CheckedCallable<T, E> task) {
         var lock = lockFor(lockKey);
         return () -> lock.callTask(task);

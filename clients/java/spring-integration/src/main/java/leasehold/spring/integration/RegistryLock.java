@@ -8,7 +8,7 @@ import leasehold.client.Attempt;
 import leasehold.client.HeldLock;
 import leasehold.client.LockLostException;
 import leasehold.client.LockRequest;
-import leasehold.client.internal.hold.TaskFailures;
+import leasehold.client.internal.hold.TaskOutcomes;
 import org.springframework.integration.support.locks.DistributedLock;
 import org.springframework.integration.util.CheckedCallable;
 
@@ -123,15 +123,22 @@ final class RegistryLock implements DistributedLock {
         throw new UnsupportedOperationException("Leasehold locks do not support conditions");
     }
 
-    /** Calls a task that runs under this lock. If the outermost task throws, the release reports a failure. */
+    /** Calls a task that runs under this lock. The release reports the outcome of the outermost task. */
     <T, E extends Throwable> T callTask(CheckedCallable<T, E> task) throws E {
+        T result;
         try {
-            return task.call();
+            result = task.call();
         } catch (Throwable error) {
-            if (localLock.getHoldCount() == 1) {
-                TaskFailures.record(held, error);
-            }
+            recordOutcome(error);
             throw error;
+        }
+        recordOutcome(null);
+        return result;
+    }
+
+    private void recordOutcome(Throwable error) {
+        if (localLock.getHoldCount() == 1) {
+            TaskOutcomes.record(held, error);
         }
     }
 

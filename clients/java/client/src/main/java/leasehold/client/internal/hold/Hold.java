@@ -47,9 +47,9 @@ public final class Hold {
     /** While true, held locks are not renewed, and their expiry sends no release. */
     boolean isRenewalPaused;
     /** The exit status that a release reports, unless the locks were lost. */
-    int exitStatus = ExitStatus.SUCCESS;
+    int exitStatus = ExitStatus.NONE;
     /** The exit status that a release reports after a loss. */
-    int exitStatusAfterLoss = ExitStatus.SUCCESS;
+    int exitStatusAfterLoss = ExitStatus.NONE;
 
     private final HoldSpec spec;
     private final Retries retries = new Retries();
@@ -368,7 +368,7 @@ public final class Hold {
         if (isRelease) {
             body.put("id", spec.fields().get("id"));
             int status = state == State.LOST && wasGranted() ? exitStatusAfterLoss : exitStatus;
-            if (status != ExitStatus.SUCCESS && !omitsExitStatus) {
+            if (status != ExitStatus.NONE && !omitsExitStatus) {
                 body.put(ExitStatus.FIELD, status);
             }
         } else {

@@ -46,7 +46,7 @@ public final class HoldHandle {
     private boolean suppressesResult;
 
     private volatile long releaseDelay;
-    private volatile int exitStatus = ExitStatus.SUCCESS;
+    private volatile int exitStatus = ExitStatus.NONE;
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
     private volatile boolean isLeftToExpire;
@@ -199,6 +199,11 @@ public final class HoldHandle {
         releaseDelay = delay;
         isLockNeeded = false;
         driver.wake();
+    }
+
+    /** Makes the release report that the work has succeeded. Call this before {@link #release}. */
+    public void markSucceeded() {
+        exitStatus = ExitStatus.SUCCESS;
     }
 
     /** Makes the release report that the work has failed. Call this before {@link #release}. */
