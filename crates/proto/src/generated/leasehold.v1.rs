@@ -177,8 +177,8 @@ pub struct ReleaseRequest {
     pub locks: ::prost::alloc::vec::Vec<HeldLock>,
     #[prost(bool, tag = "5")]
     pub all_or_nothing: bool,
-    #[prost(int32, tag = "6")]
-    pub exit_status: i32,
+    #[prost(int32, optional, tag = "6")]
+    pub exit_status: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct HeldLock {
@@ -546,8 +546,8 @@ pub struct HistoryEntry {
     pub principal: ::prost::alloc::string::String,
     #[prost(uint64, tag = "13")]
     pub reserved_ms: u64,
-    #[prost(int32, tag = "14")]
-    pub exit_status: i32,
+    #[prost(int32, optional, tag = "14")]
+    pub exit_status: ::core::option::Option<i32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListRequest {
@@ -2866,6 +2866,8 @@ pub struct TrackedLock {
     pub success_overdue: bool,
     #[prost(bool, tag = "21")]
     pub last_run_failed: bool,
+    #[prost(bool, tag = "22")]
+    pub last_run_succeeded: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListMetricsLabelsRequest {
@@ -5600,8 +5602,8 @@ pub mod hold_refused {
 pub struct EndHoldRequest {
     #[prost(string, tag = "1")]
     pub id: ::prost::alloc::string::String,
-    #[prost(int32, tag = "2")]
-    pub exit_status: i32,
+    #[prost(int32, optional, tag = "2")]
+    pub exit_status: ::core::option::Option<i32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EndHoldResponse {
