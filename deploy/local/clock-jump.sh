@@ -10,7 +10,7 @@ alice=$(leasehold acquire orders --owner alice --ttl 10m -o json | field token)
 echo "token $alice"
 
 step "Step all clocks an hour forward, far beyond her TTL"
-cluster clock 1,2,3 +1h
+cluster clock "$all_nodes" +1h
 cluster restart leader
 await_all_nodes
 expect_status 75 leasehold acquire orders --owner bob --try || failed "bob was not denied the lock that alice holds"
@@ -18,7 +18,7 @@ expect_status 75 leasehold acquire orders --owner bob --try || failed "bob was n
 step "bob acquires invoices for 5 seconds, and the clocks step two hours back"
 bob=$(leasehold acquire invoices --owner bob --ttl 5s -o json | field token)
 echo "token $bob"
-cluster clock 1,2,3 -2h
+cluster clock "$all_nodes" -2h
 cluster restart leader
 await_all_nodes
 

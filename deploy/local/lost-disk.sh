@@ -8,15 +8,15 @@ step "alice acquires orders"
 alice=$(leasehold acquire orders --owner alice --ttl 10m -o json | field token)
 echo "token $alice"
 
-for node in 1 2 3; do
-    step "Node $node loses its disk, and the other two keep the lock"
+for node in $all_nodes; do
+    step "Node $node loses its disk, and the others keep the lock"
     cluster wipe "$node"
     expect_status 75 leasehold acquire orders --owner bob --try --timeout 60s ||
         failed "bob was not denied the lock that alice holds"
 
     step "Node $node starts with an empty directory, and copies the state from the others"
     cluster restart "$node"
-    # Two lost disks at once would be a lost majority, so wait until this node votes again.
+    # Two lost disks at once can be a lost majority, so wait until this node votes again.
     await_all_nodes
     on "$node" check orders "$alice" || failed "node $node does not report alice's lock"
 done
@@ -27,4 +27,4 @@ bob=$(leasehold acquire orders --owner bob --try -o json | field token) || faile
 echo "token $bob"
 [ "$bob" -gt "$alice" ] || failed "bob's token is not higher than alice's"
 
-passed "the lock outlived all three disks"
+passed "the lock outlived all $nodes disks"

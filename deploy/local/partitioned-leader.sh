@@ -13,14 +13,14 @@ echo "token $alice"
 
 step "Isolate the leader"
 old=$(eventually current_leader)
-other=$((old % 3 + 1))
+other=$((old % nodes + 1))
 cluster isolate "$old"
 
 step "Node $old has no majority, so it cannot grant even a free lock"
 expect_status 69 on "$old" acquire invoices --owner bob --try --timeout 3s ||
     failed "the isolated node did not report that it is unavailable"
 
-step "The other two elect a leader, which grants a free lock, but not alice's"
+step "The others elect a leader, which grants a free lock, but not alice's"
 eventually on "$other" get orders || failed "the majority does not serve"
 carol=$(on "$other" acquire invoices --owner carol --ttl 10m --try -o json | field token) ||
     failed "the majority did not grant a free lock"

@@ -2,12 +2,12 @@
 # Three workers increment a fenced counter under one lock, while random faults hit the cluster. Now and then, a worker
 # pauses for longer than its TTL between its read and its write.
 #
-#   random-faults.sh [SECONDS] [SEED]      (default: 30 seconds; the seed fixes the order of the faults)
+#   random-faults.sh [OPTIONS] [SECONDS] [SEED]      (default: 30 seconds; the seed fixes the order of the faults)
 #
 # Guarantee: no increment is lost, and no worker is overtaken by another while its lease lasts.
-seconds=${1:-30} seed=${2:-$RANDOM} ttl=3
-[[ $seconds$seed =~ ^[0-9]+$ ]] || { echo "usage: random-faults.sh [SECONDS] [SEED], both whole numbers" >&2; exit 64; }
 . "$(dirname "$0")/lib/scenario.sh"
+seconds=${1:-30} seed=${2:-$RANDOM} ttl=3
+[[ $seconds$seed =~ ^[0-9]+$ ]] || bad_usage "SECONDS and SEED must be whole numbers"
 
 # The storage: `counter TOKEN` reads, and `counter TOKEN VALUE` writes. The fence rejects a token that is lower than the
 # highest one so far. mkdir makes each call atomic, as a transaction would.
@@ -46,9 +46,9 @@ echo "0 0" >"$work/counter"
 worker & worker & worker &
 RANDOM=$seed end=$((SECONDS + seconds))
 while [ "$SECONDS" -lt "$end" ]; do
-    node=$((RANDOM % 3 + 1))
-    faults=("kill $node" "stop $node" "wipe $node" "isolate $node" "isolate leader" "cut $node $((node % 3 + 1))"
-        "delay $node 200ms" "clock $node +1h" "clock 1,2,3 -1h")
+    node=$((RANDOM % nodes + 1))
+    faults=("kill $node" "stop $node" "wipe $node" "isolate $node" "isolate leader" "cut $node $((node % nodes + 1))"
+        "delay $node 200ms" "clock $node +1h" "clock $all_nodes -1h")
     fault=${faults[RANDOM % ${#faults[@]}]}
     echo "$(count written) increments so far; next: cluster.sh $fault"
     cluster $fault 2>>"$work/faults.log" || failed "cannot inject the fault: $(tail -n 1 "$work/faults.log")"

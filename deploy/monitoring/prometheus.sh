@@ -16,7 +16,7 @@ set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 . "$here/../local/lib/binary.sh"
 cluster=${LEASEHOLD_LOCAL_DIR:-$(default_dir)}
-first_port=${LEASEHOLD_LOCAL_PORT:-7400}
+first_port=$(cat "$cluster/port" 2>/dev/null || echo "${LEASEHOLD_LOCAL_PORT:-7400}")
 dir=${LEASEHOLD_PROMETHEUS_DIR:-$cluster/prometheus}
 port=${LEASEHOLD_PROMETHEUS_PORT:-$((first_port + 90))}
 interval=${LEASEHOLD_SCRAPE_INTERVAL:-5s}

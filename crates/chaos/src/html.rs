@@ -6,7 +6,6 @@ use std::time::Duration;
 use leasehold_cli_support::output::sanitize;
 
 use super::close_up::{self, CloseUp};
-use super::plan::NODES;
 use super::report::{GROUP_COLUMNS, Report};
 use super::timeline::{Hold, Target};
 use super::verdict::{Outcome, count, seconds};
@@ -29,7 +28,7 @@ pub(super) fn render(report: &Report<'_>) -> String {
          <title>leasehold chaos, seed {}</title><style>{}</style><h1 class={:?}>{}</h1><p>{}.</p>",
         report.seed,
         include_str!("report.css"),
-        if run.check.is_none() { Outcome::Inconclusive } else { verdict.outcome },
+        verdict.outcome,
         escape_xml(&report.headline()),
         report.totals(),
     )];
@@ -107,7 +106,8 @@ fn chart(report: &Report<'_>, close_ups: &[CloseUp<'_>], from: Duration, to: Dur
     let span = to.saturating_sub(from).as_secs_f64().max(0.001);
     let x =
         |time: Duration| LEFT + (WIDTH - LEFT - RIGHT_MARGIN) * time.min(to).saturating_sub(from).as_secs_f64() / span;
-    let names = (1..=copies).map(|copy| format!("copy {copy}")).chain((1..=NODES).map(|id| format!("node {id}")));
+    let names =
+        (1..=copies).map(|copy| format!("copy {copy}")).chain((1..=report.nodes).map(|id| format!("node {id}")));
     let mut lanes: Vec<Lane> = names.enumerate().map(|(index, name)| Lane::new(index, &name)).collect();
     for fault in timeline.faults.iter().filter(|fault| fault.started <= to && run.end_of(fault) >= from) {
         let indexes = match &fault.target {

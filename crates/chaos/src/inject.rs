@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::local_cluster::LocalCluster;
+use leasehold_local_cluster::{Fault as ClusterFault, Faults, LocalCluster};
 use leasehold_platform::net::Dialer;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
 
 use super::aim::Budget;
 use super::groups::TAKEOVERS_MIN;
-use super::network::{Conditions, Network, Party};
+use super::network::{Conditions, Network};
 use super::operator::Operator;
-use super::plan::{FORCE_RELEASE, FaultKind, NODES, NodeFault, Step, plan};
+use super::plan::{FORCE_RELEASE, FaultKind, NodeFault, Step, plan};
 use super::program::Copy;
 use super::timeline::{Fault, Recorder, Target, Timeline};
 
@@ -32,6 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) struct Injector<'a> {
     pub(super) cluster: &'a mut LocalCluster,
+    pub(super) dialer: &'a Dialer,
     pub(super) network: &'a Network,
     pub(super) copies: &'a [Copy],
     pub(super) recorder: &'a Recorder,
@@ -48,8 +49,9 @@ impl Injector<'_> {
             |timeline: &Timeline| timeline.holds.values().filter_map(|hold| hold.ended).nth(WARM_UP_HOLDS - 1);
         let _is_slow = timeout(margin, recorder.wait_for(has_warmed_up)).await;
         // Two plans, so that the seed fixes the order of the other faults, however many force-releases fit between them.
+        let nodes = self.node_count();
         let [mut force_releases, mut others] = [true, false].map(|is_forced| {
-            plan(seed, faults.0.iter().copied().filter(move |kind| (*kind == FORCE_RELEASE) == is_forced))
+            plan(seed, nodes, faults.0.iter().copied().filter(move |kind| (*kind == FORCE_RELEASE) == is_forced))
         });
         let (mut force_time, mut other_time) = (Duration::ZERO, Duration::ZERO);
         loop {
@@ -99,13 +101,14 @@ impl Injector<'_> {
             }
             FaultKind::Node { fault, is_leader } => self.strike_node(fault, is_leader, step).await?,
             FaultKind::LoseQuorum => {
-                let ids = vec![step.node, step.node % NODES + 1];
-                self.begin_in_cluster(step, &ids, format!("nodes {} and {} are killed: no quorum", ids[0], ids[1]));
+                let count = self.node_count();
+                let ids: Vec<_> = (0..count.div_ceil(2)).map(|offset| (step.node - 1 + offset) % count + 1).collect();
+                self.begin_in_cluster(step, &ids, format!("{} killed: no quorum", as_subject(&ids)));
                 ids.into_iter().for_each(|id| self.cluster.node_mut(id).kill());
                 sleep(step.duration).await;
             }
             FaultKind::RestartAll => {
-                for id in 1..=NODES {
+                for id in self.node_ids() {
                     self.begin_in_cluster(step, &[id], format!("node {id} is stopped and started again"));
                     self.cluster.node(id).signal(Signal::TERM);
                     while self.cluster.node_mut(id).poll_exit().is_none() {
@@ -117,8 +120,11 @@ impl Injector<'_> {
             FaultKind::Delay => {
                 let delay = DELAY_MAX.mul_f64(step.fraction.max(0.1));
                 let description = format!("all traffic is delayed by {} ms", delay.as_millis());
-                self.begin(step, Target::Nodes((1..=NODES).collect()), description);
-                self.set(|conditions| (conditions.copy_delay, conditions.peer_delay) = (delay, delay));
+                self.begin(step, Target::Nodes(self.node_ids()), description);
+                self.set(|conditions| conditions.copy_delay = delay);
+                // The delays of a link's two nodes add up.
+                let halves = self.node_ids().into_iter().map(|id| ClusterFault::Delay(id, delay / 2));
+                self.cluster.set_faults(&halves.collect()).await?;
                 sleep(step.duration).await;
             }
         }
@@ -128,8 +134,8 @@ impl Injector<'_> {
     /// Ends the current fault, and waits until the cluster has recovered from it.
     pub(super) async fn heal(&mut self) -> Result<(), Failure> {
         let unready_nodes = self.network.conditions.borrow().unready_nodes.clone();
+        self.cluster.set_faults(&Faults::default()).await?;
         if !unready_nodes.is_empty() {
-            self.set(|conditions| conditions.isolated = None);
             for id in unready_nodes {
                 let node = self.cluster.node_mut(id);
                 node.signal(Signal::CONT);
@@ -142,7 +148,7 @@ impl Injector<'_> {
                 }
             }
             self.cluster.start_all()?;
-            self.cluster.wait_for_leader(&Dialer::tcp()).await?;
+            self.cluster.wait_for_leader(self.dialer).await?;
         }
         self.end_fault();
         self.recorder
@@ -157,7 +163,7 @@ impl Injector<'_> {
     }
 
     async fn strike_node(&mut self, fault: NodeFault, is_leader: bool, step: Step) -> Result<(), Failure> {
-        let leader = self.cluster.wait_for_leader(&Dialer::tcp()).await?;
+        let leader = self.cluster.wait_for_leader(self.dialer).await?;
         let id = if is_leader { leader } else { step.node };
         let verb = match fault {
             NodeFault::Kill => "killed",
@@ -172,7 +178,10 @@ impl Injector<'_> {
         match fault {
             NodeFault::Kill => self.cluster.node_mut(id).kill(),
             NodeFault::Freeze => self.cluster.node(id).signal(Signal::STOP),
-            NodeFault::Isolate => self.set(|conditions| conditions.isolated = Some(Party::Node(id))),
+            NodeFault::Isolate => {
+                let isolation = ClusterFault::Isolate { nodes: vec![id], cuts_clients: false };
+                self.cluster.set_faults(&Faults::from_iter([isolation])).await?;
+            }
         }
         sleep(step.duration).await;
         Ok(())
@@ -193,13 +202,21 @@ impl Injector<'_> {
         });
         let Ok((copy, hold)) = timeout(RESPONSE_WAIT, next).await else {
             let description = "the copies' traffic was delayed, but there was no response to drop".to_owned();
-            self.begin(Step { kind: FaultKind::Delay, ..step }, Target::Nodes((1..=NODES).collect()), description);
+            self.begin(Step { kind: FaultKind::Delay, ..step }, Target::Nodes(self.node_ids()), description);
             return self.update_fault(|fault| fault.started = started);
         };
         self.set(|conditions| conditions.break_connections(copy));
         let description = format!("copy {copy} loses the response to {request} {}", hold.label());
         self.begin(step, Target::Holder { copy, token: hold.token }, description);
         self.update_fault(|fault| fault.is_hit = true);
+    }
+
+    fn node_count(&self) -> u64 {
+        self.cluster.nodes.len() as u64
+    }
+
+    fn node_ids(&self) -> Vec<u64> {
+        (1..=self.node_count()).collect()
     }
 
     pub(super) fn set(&self, change: impl FnOnce(&mut Conditions)) {
@@ -235,4 +252,11 @@ impl Injector<'_> {
     pub(super) fn update_fault(&self, change: impl FnOnce(&mut Fault)) {
         self.recorder.update(|timeline, _| _ = timeline.faults.last_mut().map(change));
     }
+}
+
+/// Returns "node 1 is", or "nodes 1, 2 and 3 are".
+fn as_subject(ids: &[u64]) -> String {
+    let mut names: Vec<_> = ids.iter().map(ToString::to_string).collect();
+    let last = names.pop().unwrap_or_default();
+    if names.is_empty() { format!("node {last} is") } else { format!("nodes {} and {last} are", names.join(", ")) }
 }

@@ -1,7 +1,7 @@
 //! `leasehold chaos`: runs copies of the user's program on a local cluster, and injects faults while they hold locks.
 //!
 //! The nodes are ordinary `serve` processes. They log each grant with the port of its client, and every connection
-//! passes through a proxy of this process, so it knows which copy holds a lock before that copy does.
+//! of a copy passes through a proxy of this process, so it knows which copy holds a lock before that copy does.
 
 mod aim;
 mod close_up;
@@ -16,11 +16,10 @@ mod operator;
 mod plan;
 mod processes;
 mod program;
-mod relay;
 mod report;
 mod takeover;
-mod test_links;
 mod timeline;
+mod tls;
 mod verdict;
 mod warnings;
 mod watchdog;
@@ -36,14 +35,13 @@ use std::time::Duration;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use leasehold_cli_support::args::{OutputArgs, parse_nonzero_duration};
 use leasehold_cli_support::exit::{self, Exit, Failure};
-use leasehold_cli_support::local_cluster::LocalCluster;
 use leasehold_cli_support::os;
 use leasehold_cli_support::output::is_plain_in_shell;
 use leasehold_cli_support::output::{Format, format_duration_ms, print_notice};
 use leasehold_cli_support::signals::{self, Signals};
 use leasehold_cli_support::user_file::{self, Access, StagedFile};
+use leasehold_local_cluster::{LocalCluster, LocalSecret, NODES_MAX};
 use leasehold_platform::descriptors;
-use leasehold_platform::net::Dialer;
 use leasehold_reaper::descendants::Descendants;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -56,11 +54,11 @@ use self::groups::Groups;
 use self::inject::Injector;
 use self::network::Network;
 use self::operator::Operator;
-use self::plan::{FAULTS, FaultSet, NODES};
+use self::plan::{FAULTS, FaultSet};
 use self::program::{Copy, Program, ensure_executable};
 use self::report::Report;
-pub use self::test_links::with_test_links;
 use self::timeline::{Recorder, Timeline};
+use self::tls::Encryption;
 use self::verdict::{CheckResult, Run, count};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
@@ -86,12 +84,18 @@ pub struct ChaosArgs {
     /// Faults to inject, comma-separated: holder, cluster, or the names below; or none
     #[arg(long, default_value = "all", value_name = "LIST", value_parser = FaultSet::parse)]
     faults: FaultSet,
-    /// Shell command that checks your data once the copies have stopped; any exit code but 0 fails the run
+    /// Shell command that checks your data once the copies have stopped; any exit code but 0 fails the run. Without it, no run passes
     #[arg(long, value_name = "LINE")]
     check: Option<String>,
     /// A lock or a group, as the report names it, that gets no faults and needs no takeovers; repeat it for several
     #[arg(long, value_name = "LOCKS")]
     exclude: Vec<String>,
+    /// Number of nodes
+    #[arg(long, default_value_t = 3, value_name = "N", value_parser = clap::value_parser!(u64).range(2..=NODES_MAX))]
+    nodes: u64,
+    /// Encrypt the cluster with the secret in this file, which is created if it does not exist
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
     /// Config file for the nodes, as for `dev`
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -109,8 +113,8 @@ pub fn help() -> String {
     let faults: Vec<_> = FAULTS.iter().map(|(_, name, description)| format!("  {name:<16}{description}")).collect();
     format!(
         "Faults:\n{}\n\nCMD gets LEASEHOLD_COPY (its number, from 1), LEASEHOLD_ENDPOINTS, LEASEHOLD_HTTP, \
-         LEASEHOLD_REDIS_URL, LEASEHOLD_REDIS_SENTINELS, DAPR_GRPC_ENDPOINT and DAPR_HTTP_ENDPOINT. Other LEASEHOLD_ \
-         variables are removed.\n\nExit code: 0 passed; 1 failed; 2 inconclusive, because no lock was taken, or one had too few \
+         LEASEHOLD_REDIS_URL, LEASEHOLD_REDIS_SENTINELS, DAPR_GRPC_ENDPOINT and DAPR_HTTP_ENDPOINT. With a secret, it \
+         also gets LEASEHOLD_SECRET_FILE and LEASEHOLD_TLS_CA. Other LEASEHOLD_ variables are removed.\n\nExit code: 0 passed; 1 failed; 2 inconclusive, because there was no --check, no lock was taken, or one had too few \
          takeovers of a working holder.",
         faults.join("\n")
     )
@@ -172,18 +176,18 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     let seed = args.seed.unwrap_or_else(|| rand::random_range(1..1_000_000));
     let duration = format_duration_ms(args.duration.as_millis() as u64);
     let copies = if args.copies == 1 { "1 copy".to_owned() } else { format!("{} copies", args.copies) };
-    print_notice(&format!("Starting {NODES} nodes, then {copies} for {duration}, with seed {seed}"));
-    let mut cluster = cluster::bootstrap(config).await?;
+    print_notice(&format!("Starting {} nodes, then {copies} for {duration}, with seed {seed}", args.nodes));
     let (mut network, recorder) =
         (Network::default(), Recorder::new(args.copies.into(), Groups::excluding(args.exclude.clone())));
-    cluster::connect(&mut cluster, &mut network, &recorder).map_err(failed)?;
-    cluster.start_all()?;
-    cluster.wait_for_leader(&Dialer::tcp()).await?;
+    let (mut cluster, encryption) = cluster::launch(args, config, &network, &recorder).await?;
+    let (secret, dialer) = (encryption.as_ref().map(|tls| &tls.secret), Encryption::dialer(encryption.as_ref()));
     let mut copies = Vec::new();
     for number in 1..=args.copies.into() {
         let processes = watch::Sender::default();
-        let addresses = network.add_copy(number, processes.subscribe(), &cluster.addresses()).map_err(failed)?;
-        let mut program = Program::new(args.command.clone(), &addresses.nodes, &addresses.load_balancer);
+        let addresses = network
+            .add_copy(number, processes.subscribe(), &cluster.addresses(), encryption.as_ref())
+            .map_err(failed)?;
+        let mut program = Program::new(args.command.clone(), &addresses.nodes, &addresses.load_balancer, secret);
         program.variables.push(("LEASEHOLD_COPY", number.to_string()));
         copies.push(Copy { number, program, processes });
     }
@@ -193,7 +197,7 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     }
     recorder.start_clock();
     let stop = CancellationToken::new();
-    let operator = &Operator::new(cluster.endpoints());
+    let operator = &Operator::new(cluster.endpoints(), dialer.clone());
     let run_copies =
         async { try_join_all(copies.iter().map(|copy| copy.keep_running(&recorder, &stop))).await.map_err(failed) };
     let run_faults = async {
@@ -203,6 +207,7 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
             let budget = Budget { faults: &args.faults, start, duration: args.duration };
             let injector = Injector {
                 cluster: &mut cluster,
+                dialer: &dialer,
                 network: &network,
                 copies: &copies,
                 recorder: &recorder,
@@ -223,12 +228,13 @@ async fn run_experiment(args: &ChaosArgs, config: &str, interrupt: &Cancellation
     let mut check = None;
     if let Some(line) = args.check.as_ref().filter(|_| recorder.read(|timeline| timeline.locks_taken > 0)) {
         recorder.print_progress("running the check");
-        check = Some(run_check(line, &cluster).await.map_err(failed)?);
+        check = Some(run_check(line, &cluster, secret).await.map_err(failed)?);
     }
     drop(cluster);
     recorder.read(|timeline| {
         let run = Run { timeline, faults: &args.faults, stopped, check };
-        let report = Report { run: &run, verdict: run.judge(), seed, command: CommandLine::current(seed) };
+        let report =
+            Report { run: &run, verdict: run.judge(), nodes: args.nodes, seed, command: CommandLine::current(seed) };
         let path = write_report(args.report.as_deref(), seed, &html::render(&report));
         let path = path.inspect_err(|error| {
             print_notice(&format!("leasehold: cannot write the timeline (set --report): {error}"))
@@ -287,9 +293,9 @@ fn cannot_start(timeline: &Timeline) -> bool {
     })
 }
 
-async fn run_check(line: &str, cluster: &LocalCluster) -> io::Result<CheckResult> {
+async fn run_check(line: &str, cluster: &LocalCluster, secret: Option<&LocalSecret>) -> io::Result<CheckResult> {
     let (addresses, mut output) = (cluster.addresses(), VecDeque::new());
-    let program = Program::new(["sh", "-c", line].map(Into::into).into(), &addresses, &addresses[0]);
+    let program = Program::new(["sh", "-c", line].map(Into::into).into(), &addresses, &addresses[0], secret);
     let keep_last = |line| {
         output.push_back(line);
         output.drain(..output.len().saturating_sub(CHECK_LINES_MAX));

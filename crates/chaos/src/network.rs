@@ -1,4 +1,4 @@
-//! The proxies through which all traffic passes: from each copy to the nodes, and from each node to each other node.
+//! The proxies through which all traffic between the copies and the nodes passes.
 //!
 //! Each copy has its own ports. They identify the copy behind a request, and let a fault hit that copy alone.
 
@@ -8,15 +8,17 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use leasehold_cli_support::local_cluster::{NodeAddresses, bind_five_digit_port};
 use leasehold_cli_support::os;
+use leasehold_local_cluster::{Chunk, NodeAddresses, bind_five_digit_port, relay};
+use leasehold_platform::net::ByteStream;
+use leasehold_platform::tls::Protocol;
 use rand::seq::IndexedRandom as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::processes::{ProcessTree, Requester};
-use super::relay::{Chunk, relay};
+use super::tls::Encryption;
 
 const BACKLOG: u32 = 1_024;
 /// The delay after a failed `accept`, for example for lack of file descriptors.
@@ -24,21 +26,13 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(10);
 /// What precedes a node's port in the responses of discovery and Sentinel.
 const PORT_PREFIXES: [&[u8]; 4] = [b"127.0.0.1:", b"127.0.0.1 ", b"127.0.0.1\r\n$5\r\n", b"$4\r\nport\r\n$5\r\n"];
 
-/// One end of a link.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Party {
-    Copy(usize),
-    Node(u64),
-}
-
 #[derive(Debug, Clone, Default)]
 pub(super) struct Conditions {
-    /// A copy that reaches no node, or a node that reaches no other node. Its traffic is held back, as by TCP.
-    pub(super) isolated: Option<Party>,
+    /// A copy that reaches no node. Its traffic is held back, as by TCP.
+    pub(super) isolated_copy: Option<usize>,
     /// A holder whose responses are held back in the same way, so that it does not learn of a force-release.
     pub(super) responses_withheld_from: Option<Requester>,
     pub(super) copy_delay: Duration,
-    pub(super) peer_delay: Duration,
     /// The nodes that a load balancer's health check would exclude.
     pub(super) unready_nodes: Vec<u64>,
     /// By copy, a counter whose change breaks the copy's connections.
@@ -65,6 +59,9 @@ pub(super) struct Network {
     listeners: JoinSet<()>,
 }
 
+/// Selects the address of one API.
+type ApiAddress = fn(&mut NodeAddresses) -> &mut String;
+
 /// The addresses that one copy uses.
 pub(super) struct CopyAddresses {
     pub(super) nodes: Vec<NodeAddresses>,
@@ -73,40 +70,37 @@ pub(super) struct CopyAddresses {
 }
 
 impl Network {
-    /// Returns the address at which node `from` reaches node `to`, whose peer listener is at `address`.
-    pub(super) fn add_peer_link(&mut self, from: u64, to: u64, address: &str) -> io::Result<String> {
-        let listener = bind()?;
-        let proxy_address = listener.local_addr()?.to_string();
-        self.serve(listener, Party::Node(from), vec![(to, parse(address)?)], None);
-        Ok(proxy_address)
-    }
-
     pub(super) fn add_copy(
         &mut self,
         copy: usize,
         processes: watch::Receiver<Option<ProcessTree>>,
         nodes: &[NodeAddresses],
+        encryption: Option<&Encryption>,
     ) -> io::Result<CopyAddresses> {
-        let apis: [fn(&mut NodeAddresses) -> &mut String; 3] =
-            [|node| &mut node.client, |node| &mut node.http, |node| node.redis.get_or_insert_default()];
+        let apis: [(Protocol, ApiAddress); 3] = [
+            (Protocol::Grpc, |node| &mut node.client),
+            (Protocol::Http, |node| &mut node.http),
+            (Protocol::Redis, |node| node.redis.get_or_insert_default()),
+        ];
         let mut addresses = CopyAddresses { nodes: nodes.to_vec(), load_balancer: NodeAddresses::default() };
         let (mut routes, mut ports) = (Vec::new(), Vec::new());
-        for api in apis {
+        for (protocol, api) in apis {
             let mut all_nodes = Vec::new();
             for (id, node) in (1..).zip(&mut addresses.nodes) {
                 let (listener, real) = (bind()?, parse(api(node))?);
                 *api(node) = listener.local_addr()?.to_string();
                 ports.push([real.port(), listener.local_addr()?.port()].map(|port| port.to_string().into_bytes()));
-                routes.push((listener, vec![(id, real)]));
+                routes.push((listener, protocol, vec![(id, real)]));
                 all_nodes.push((id, real));
             }
             let listener = bind()?;
             *api(&mut addresses.load_balancer) = listener.local_addr()?.to_string();
-            routes.push((listener, all_nodes));
+            routes.push((listener, protocol, all_nodes));
         }
-        let proxy = Arc::new(CopyProxy { copy, ports: PortMap(ports), processes, requesters: self.requesters.clone() });
-        for (listener, nodes) in routes {
-            self.serve(listener, Party::Copy(copy), nodes, Some(proxy.clone()));
+        let (requesters, encryption) = (self.requesters.clone(), encryption.cloned());
+        let proxy = Arc::new(CopyProxy { copy, ports: PortMap(ports), processes, requesters, encryption });
+        for (listener, protocol, nodes) in routes {
+            self.serve(listener, protocol, nodes, proxy.clone());
         }
         Ok(addresses)
     }
@@ -114,9 +108,9 @@ impl Network {
     fn serve(
         &mut self,
         listener: TcpListener,
-        source: Party,
+        protocol: Protocol,
         nodes: Vec<(u64, SocketAddr)>,
-        copy: Option<Arc<CopyProxy>>,
+        proxy: Arc<CopyProxy>,
     ) {
         let conditions = self.conditions.subscribe();
         self.listeners.spawn(async move {
@@ -127,9 +121,9 @@ impl Network {
                 };
                 let unready = conditions.borrow().unready_nodes.clone();
                 let ready: Vec<_> = nodes.iter().filter(|(id, _)| !unready.contains(id)).collect();
-                let (node, address) = **ready.choose(&mut rand::rng()).unwrap_or(&&nodes[0]);
-                let link = Link { source, node, conditions: conditions.clone(), copy: copy.clone(), requester: None };
-                tokio::spawn(link.run(client, address));
+                let (_, address) = **ready.choose(&mut rand::rng()).unwrap_or(&&nodes[0]);
+                let link = Link { proxy: proxy.clone(), conditions: conditions.clone(), requester: None };
+                tokio::spawn(link.run(client, protocol, address));
             }
         });
     }
@@ -149,6 +143,7 @@ struct CopyProxy {
     ports: PortMap,
     processes: watch::Receiver<Option<ProcessTree>>,
     requesters: RequesterByPorts,
+    encryption: Option<Encryption>,
 }
 
 impl CopyProxy {
@@ -167,32 +162,29 @@ impl CopyProxy {
 
 /// One connection through a proxy.
 struct Link {
-    source: Party,
-    node: u64,
+    proxy: Arc<CopyProxy>,
     conditions: watch::Receiver<Conditions>,
-    copy: Option<Arc<CopyProxy>>,
     requester: Option<Requester>,
 }
 
 impl Link {
     /// Any error closes both sides.
-    async fn run(mut self, mut client: TcpStream, address: SocketAddr) -> io::Result<()> {
+    async fn run(mut self, client: TcpStream, protocol: Protocol, address: SocketAddr) -> io::Result<()> {
         if self.is_cut(&self.conditions.borrow()) {
             // A connection cannot be established across a partition, so nothing that was sent on it may arrive.
             self.wait_until(|conditions| !self.is_cut(conditions)).await;
             return Ok(());
         }
-        let mut node = TcpStream::connect(address).await?;
-        if let Some(copy) = &self.copy {
-            self.requester = Some(copy.identify(&client, &node).await?);
-        }
+        let node = TcpStream::connect(address).await?;
+        self.requester = Some(self.proxy.identify(&client, &node).await?);
         client.set_nodelay(true).and(node.set_nodelay(true))?;
-        let resets = |conditions: &Conditions| match self.source {
-            Party::Copy(copy) => conditions.resets.get(&copy).copied(),
-            Party::Node(_) => None,
+        let streams: [Box<dyn ByteStream>; 2] = match &self.proxy.encryption {
+            Some(encryption) => Box::pin(encryption.intercept(protocol, client, node)).await?,
+            None => [Box::new(client), Box::new(node)],
         };
+        let resets = |conditions: &Conditions| conditions.resets.get(&self.proxy.copy).copied();
         let resets_at_start = resets(&self.conditions.borrow());
-        let ((from_client, to_client), (from_node, to_node)) = (client.split(), node.split());
+        let [(from_client, to_client), (from_node, to_node)] = streams.map(tokio::io::split);
         let requests = relay(from_client, to_node, |chunk| self.hold(chunk, false));
         let responses = relay(from_node, to_client, |chunk| self.hold(chunk, true));
         tokio::select! {
@@ -202,11 +194,8 @@ impl Link {
         }
     }
 
-    async fn hold(&self, mut chunk: Chunk, is_response: bool) -> Chunk {
-        let delay = chunk.remaining(match (self.source, &*self.conditions.borrow()) {
-            (Party::Copy(_), conditions) => conditions.copy_delay,
-            (Party::Node(_), conditions) => conditions.peer_delay,
-        });
+    async fn hold(&self, mut chunk: Chunk, is_response: bool) -> io::Result<Chunk> {
+        let delay = chunk.remaining(self.conditions.borrow().copy_delay);
         if !delay.is_zero() {
             tokio::time::sleep(delay).await;
         }
@@ -218,17 +207,14 @@ impl Link {
                     .is_some_and(|(holder, it)| holder.includes(it))
         };
         self.wait_until(|conditions| !self.is_cut(conditions) && !is_withheld(conditions)).await;
-        if is_response && let Some(copy) = &self.copy {
-            copy.ports.rewrite(&mut chunk.bytes);
+        if is_response {
+            self.proxy.ports.rewrite(&mut chunk.bytes);
         }
-        chunk
+        Ok(chunk)
     }
 
     fn is_cut(&self, conditions: &Conditions) -> bool {
-        let is_peer_link = matches!(self.source, Party::Node(_));
-        conditions
-            .isolated
-            .is_some_and(|party| party == self.source || (is_peer_link && party == Party::Node(self.node)))
+        conditions.isolated_copy == Some(self.proxy.copy)
     }
 
     async fn wait_until(&self, condition: impl FnMut(&Conditions) -> bool) {

@@ -3,19 +3,20 @@
 use std::collections::HashMap;
 
 use leasehold_client::{Client, ClientOptions, Token};
+use leasehold_platform::net::Dialer;
 use tokio::sync::Mutex;
 
 use super::timeline::Hold;
 
 pub(super) struct Operator {
-    endpoints: Vec<String>,
+    options: ClientOptions,
     /// By namespace.
     clients: Mutex<HashMap<String, Client>>,
 }
 
 impl Operator {
-    pub(super) fn new(endpoints: Vec<String>) -> Self {
-        Self { endpoints, clients: Mutex::default() }
+    pub(super) fn new(endpoints: Vec<String>, dialer: Dialer) -> Self {
+        Self { options: ClientOptions { dialer, ..ClientOptions::new(endpoints) }, clients: Mutex::default() }
     }
 
     /// Returns whether this call is known to have ended the hold.
@@ -28,8 +29,7 @@ impl Operator {
     async fn client(&self, namespace: &str) -> Option<Client> {
         let mut clients = self.clients.lock().await;
         if !clients.contains_key(namespace) {
-            let options =
-                ClientOptions { namespace: namespace.to_owned(), ..ClientOptions::new(self.endpoints.clone()) };
+            let options = ClientOptions { namespace: namespace.to_owned(), ..self.options.clone() };
             clients.insert(namespace.to_owned(), Client::connect(options).await.ok()?);
         }
         clients.get(namespace).cloned()

@@ -7,8 +7,6 @@ use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
-pub(super) const NODES: u64 = 3;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultKind {
     Holder(HolderFault),
@@ -71,7 +69,7 @@ pub(super) const FAULTS: [(FaultKind, &str, &str); 16] = [
     (node(NodeFault::Kill, true), "kill-leader", "Send SIGKILL to the leader, and start it again"),
     (node(NodeFault::Freeze, true), "freeze-leader", "Freeze the leader"),
     (node(NodeFault::Isolate, true), "isolate-leader", "Cut off the leader from the other nodes"),
-    (FaultKind::LoseQuorum, "lose-quorum", "Kill two of the three nodes, and start them again"),
+    (FaultKind::LoseQuorum, "lose-quorum", "Kill just enough nodes to lose the quorum, and start them again"),
     (FaultKind::RestartAll, "restart-all", "Restart all nodes in turn, as for an upgrade"),
     (FaultKind::Delay, "delay", "Delay all traffic by up to 100 ms"),
 ];
@@ -144,7 +142,7 @@ pub(super) struct Step {
 
 /// Returns the plan for a seed, which is endless unless `kinds` is empty. Each round has every fault once, in random order.
 /// A frozen holder finds the most bugs, so that fault comes first and is repeated at every third step.
-pub(super) fn plan(seed: u64, kinds: impl Iterator<Item = FaultKind>) -> impl Iterator<Item = Step> {
+pub(super) fn plan(seed: u64, nodes: u64, kinds: impl Iterator<Item = FaultKind>) -> impl Iterator<Item = Step> {
     /// Multiples of these, modulo 1, are spread evenly over the unit square however few there are (the R2 sequence).
     const STRIDES: [f64; 2] = [0.754_877_666_246_693, 0.569_840_290_998_053];
     let mut rng = StdRng::seed_from_u64(seed);
@@ -164,7 +162,7 @@ pub(super) fn plan(seed: u64, kinds: impl Iterator<Item = FaultKind>) -> impl It
             pause: Duration::from_millis(rng.random_range(200..800)),
             fraction: freeze.map_or_else(|| rng.random(), |_| moments[0]),
             resumption: moments[1],
-            node: rng.random_range(1..=NODES),
+            node: rng.random_range(1..=nodes),
             duration: Duration::from_millis(rng.random_range(500..3_000)),
         })
     })
@@ -177,14 +175,14 @@ mod tests {
     #[test]
     fn seed_fixes_plan_which_contains_every_selected_fault() {
         let all = || FAULTS.into_iter().map(|(kind, ..)| kind).filter(|kind| *kind != FORCE_RELEASE);
-        let steps = |seed| plan(seed, all()).take(21).collect::<Vec<_>>();
+        let steps = |seed| plan(seed, 3, all()).take(21).collect::<Vec<_>>();
         assert_eq!(steps(7), steps(7));
         assert_ne!(steps(7), steps(8));
         assert!(all().all(|kind| steps(7).iter().any(|step| step.kind == kind)));
         for kind in [FORCE_RELEASE, FREEZE_HOLDER, FaultKind::Delay] {
-            assert_eq!(plan(7, [kind].into_iter()).take(9).filter(|step| step.kind == kind).count(), 9);
+            assert_eq!(plan(7, 3, [kind].into_iter()).take(9).filter(|step| step.kind == kind).count(), 9);
         }
-        assert_eq!(plan(7, std::iter::empty()).next(), None);
+        assert_eq!(plan(7, 3, std::iter::empty()).next(), None);
     }
 
     #[test]

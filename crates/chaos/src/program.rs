@@ -10,10 +10,10 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::local_cluster::{NodeAddresses, client_variables, leasehold_variables};
 use leasehold_cli_support::os;
 use leasehold_cli_support::output::sanitize;
 use leasehold_cli_support::signals;
+use leasehold_local_cluster::{LocalSecret, NodeAddresses, client_variables, leasehold_variables};
 use leasehold_reaper::control::{ControlChannel, Report, moment_from_nanos};
 use leasehold_reaper::{ReaperArgs, SignalMargins};
 use rustix::process::{Pid, Signal};
@@ -60,8 +60,13 @@ pub(super) struct Program {
 }
 
 impl Program {
-    pub(super) fn new(command: Vec<OsString>, nodes: &[NodeAddresses], single: &NodeAddresses) -> Self {
-        let mut variables = client_variables(nodes, single);
+    pub(super) fn new(
+        command: Vec<OsString>,
+        nodes: &[NodeAddresses],
+        single: &NodeAddresses,
+        secret: Option<&LocalSecret>,
+    ) -> Self {
+        let mut variables = client_variables(nodes, single, secret);
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
         variables.extend([
             ("DAPR_RUNTIME_HOST", "127.0.0.1".to_owned()),

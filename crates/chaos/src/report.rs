@@ -21,6 +21,7 @@ pub(super) const GROUP_COLUMNS: [&str; 5] = ["LOCKS", "GRANTS", "TAKEOVERS", "ST
 pub(super) struct Report<'a> {
     pub(super) run: &'a Run<'a>,
     pub(super) verdict: Verdict<'a>,
+    pub(super) nodes: u64,
     pub(super) seed: u64,
     pub(super) command: CommandLine,
 }

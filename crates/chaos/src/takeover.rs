@@ -8,7 +8,6 @@ use tokio::time::{sleep, timeout};
 use super::aim::{Aim, search_timeout};
 use super::groups::Group;
 use super::inject::Injector;
-use super::network::Party;
 use super::plan::{FORCE_RELEASE, FaultKind, HolderFault, Step};
 use super::processes::Frozen;
 use super::timeline::{Hold, Target, Timeline};
@@ -125,7 +124,7 @@ impl Injector<'_> {
         match fault {
             HolderFault::ForceRelease | HolderFault::Freeze => self.take_over(victim, step, group).await,
             HolderFault::Isolate => {
-                self.set(|conditions| conditions.isolated = Some(Party::Copy(copy)));
+                self.set(|conditions| conditions.isolated_copy = Some(copy));
                 victim.frozen.signal(Signal::CONT);
                 self.take_over(victim, step, group).await;
             }
@@ -178,7 +177,7 @@ impl Injector<'_> {
         recorder
             .update(|timeline, now| holds.iter().for_each(|token| _ = count_takeover(timeline, now, &victim, *token)));
         self.end_fault();
-        self.set(|conditions| conditions.isolated = None);
+        self.set(|conditions| conditions.isolated_copy = None);
         if victim.is_uninformed {
             recorder.update(|timeline, _| {
                 if let Some(stale) = timeline.stale_leaders_mut().find(|stale| stale.token == hold.token) {

@@ -137,9 +137,10 @@ impl<'a> Run<'a> {
                 (Outcome::Inconclusive, "no fault had its full effect on a holder: run for longer".to_owned())
             }
             Some(0) => (Outcome::Passed, format!("the check succeeded{condition}")),
-            None => {
-                (Outcome::Passed, "the data was not checked (add --check before `--` to find double writes)".to_owned())
-            }
+            None => (
+                Outcome::Inconclusive,
+                "the data was not checked (add --check before `--` to find double writes)".to_owned(),
+            ),
         }
     }
 
@@ -298,7 +299,7 @@ mod tests {
             (|timeline| timeline.grant(0, 1, "rare", 99), Some(0), Outcome::Inconclusive, "takeovers of rare"),
             (|timeline| group(timeline).is_excluded = true, Some(0), Outcome::Inconclusive, "is excluded"),
             (|_| (), Some(0), Outcome::Passed, "succeeded"),
-            (|_| (), None, Outcome::Passed, "the data was not checked"),
+            (|_| (), None, Outcome::Inconclusive, "the data was not checked"),
             (|_| (), Some(3), Outcome::Failed, "exited with 3"),
             (|_| (), Some(127), Outcome::Inconclusive, "could not be run"),
             (|timeline| timeline.locks_taken = 0, None, Outcome::Inconclusive, "no copy took a lock"),

@@ -1,5 +1,4 @@
-//! Code shared by the subcommands: flags, output, exit codes, signal handling, connecting to a cluster, and starting a
-//! local one.
+//! Code shared by the subcommands: flags, output, exit codes, signal handling, and connecting to a cluster.
 
 pub mod args;
 pub mod broken_pipe;
@@ -7,7 +6,6 @@ pub mod connection;
 pub mod connectivity;
 pub mod exit;
 pub mod health;
-pub mod local_cluster;
 pub mod os;
 pub mod output;
 pub mod output_queue;

@@ -4,8 +4,10 @@ use clap::{CommandFactory as _, Parser, Subcommand};
 use leasehold_bench::BenchCommand;
 use leasehold_chaos as chaos;
 use leasehold_commands::{ClientCommand, bundle, demo};
+use leasehold_local_cluster::Verb;
 use leasehold_reaper::{LaunchArgs, ReaperArgs};
 
+use crate::cluster_script::{self, ScriptCommand};
 use crate::commands::{data_dir, manual};
 use crate::dev::DevArgs;
 use crate::serve::ServeArgs;
@@ -50,6 +52,8 @@ pub(crate) enum CliCommand {
     Completions(manual::CompletionsArgs),
     /// Print the man pages, or write them to a directory
     Man(manual::ManArgs),
+    #[command(subcommand, hide = true, bin_name = "cluster.sh", about = cluster_script::ABOUT, after_help = Verb::HELP)]
+    LocalCluster(ScriptCommand),
     /// Internal: supervise the command that `lock` runs
     #[command(hide = true)]
     Reaper(ReaperArgs),

@@ -15,6 +15,7 @@ mod members;
 mod node_id;
 mod redis;
 mod removed;
+mod test_faults;
 mod tuning;
 
 use std::net::SocketAddr;
@@ -233,12 +234,8 @@ impl Settings {
             let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
             read_cluster_size(path).map_err(invalid)?;
         }
-        let mut dialer = security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers);
-        if let Some(path) = &args.test_links {
-            let invalid = |error| ConfigError::new("test-links", format!("{}: {error}", display_path(path)));
-            dialer = leasehold_chaos::with_test_links(dialer, path).map_err(invalid)?;
-        }
-        let node = NodeOptions {
+        let dialer = security.as_ref().map_or_else(Dialer::tcp, Dialer::between_peers);
+        let mut node = NodeOptions {
             node_id,
             data_dir,
             // Peers connect to the address in `peers`. The listen address may differ, for example 0.0.0.0.
@@ -278,7 +275,7 @@ impl Settings {
             sources => sources,
         };
         let console_password = console::validate_password(console_password, &mut warnings)?;
-        let frontend = FrontendOptions {
+        let mut frontend = FrontendOptions {
             dapr,
             redis,
             memory_max,
@@ -290,6 +287,9 @@ impl Settings {
             is_plaintext_exposed,
             ..FrontendOptions::default()
         };
+        if let Some(file) = &args.test_faults {
+            test_faults::apply(file, &mut node, &mut frontend)?;
+        }
         Ok(Self {
             node,
             frontend,

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::local_cluster::DEMO_STORE_NAME;
 use leasehold_cli_support::output;
 use leasehold_cli_support::signals::Signals;
 use leasehold_consensus::Readiness;
 use leasehold_frontend::{DaprListeners, DaprStore, RedisListeners};
+use leasehold_local_cluster::DEMO_STORE_NAME;
 use leasehold_platform::settings::Secret;
 use tokio::net::TcpListener;
 use tracing::warn;

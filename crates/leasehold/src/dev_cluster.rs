@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use clap::ValueEnum as _;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, Ports, client_variables};
 use leasehold_cli_support::output::{print_notice, print_output, print_table, program_command};
 use leasehold_cli_support::signals::Signals;
+use leasehold_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, Ports, client_variables};
 use leasehold_platform::net::Dialer;
 use leasehold_platform::settings::Secret;
 
@@ -76,7 +76,7 @@ fn print_banner(cluster: &LocalCluster, password: &str) {
     };
     print_table(["NODE", "PID", "GRPC", "HTTP", "REDIS"], cluster.nodes.iter().map(row));
     print_output(&format!("\nConsole  http://{}/\nPassword {password}\n\nIn another terminal:\n", addresses[0].http));
-    for (name, value) in client_variables(&addresses, &addresses[0]) {
+    for (name, value) in client_variables(&addresses, &addresses[0], None) {
         print_output(&format!("  export {name}={value}"));
     }
     print_output(&format!(

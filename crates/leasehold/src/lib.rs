@@ -13,6 +13,7 @@ use tokio::runtime::Runtime;
 
 mod certificate_warning;
 mod cli;
+mod cluster_script;
 mod command_line;
 mod commands;
 mod config;
@@ -129,6 +130,7 @@ async fn run_async(subcommand: CliCommand) -> ExitCode {
     exit::report_result(match subcommand {
         CliCommand::Serve(args) => Box::pin(serve::run(*args)).await,
         CliCommand::Chaos(args) => leasehold_chaos::run(args, load_chaos_config).await,
+        CliCommand::LocalCluster(command) => cluster_script::run(command).await,
         CliCommand::Dev(args) => {
             output_queue::start_for_stdout();
             if args.nodes > 1 { Box::pin(dev_cluster::run(args)).await } else { Box::pin(dev::run(args)).await }

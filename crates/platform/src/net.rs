@@ -2,6 +2,7 @@
 
 mod bearer;
 mod diagnosis;
+mod gate;
 mod port;
 #[cfg(test)]
 mod tests;
@@ -12,7 +13,7 @@ use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -28,6 +29,7 @@ use tower_service::Service;
 
 pub use self::bearer::{AuthChannel, Bearer};
 pub use self::diagnosis::{Diagnosis, EarlyFailure};
+pub use self::gate::Gate;
 use self::port::{LazySocket, TLS_REQUIRED_MESSAGE};
 pub use self::port::{Peek, PlaintextMode, Socket, TlsPolicy, TlsPort, TlsStatus};
 use crate::names::{AddressCache, Resolve, is_localhost};
@@ -141,7 +143,7 @@ impl Listener {
         };
         let remote = crate::names::canonical_address(remote);
         let addresses = TcpConnectInfo { local_addr: self.local_addr().ok(), remote_addr: Some(remote) };
-        Ok((Connection { stream, addresses, first_byte_timer: None, tls_status }, remote))
+        Ok((Connection { stream, addresses, first_byte_timer: None, tls_status, gate: Gate::default() }, remote))
     }
 
     /// Returns the bound address.
@@ -175,9 +177,16 @@ pub struct Connection {
     /// The timer that closes a connection that sends nothing. `None` once the first byte has arrived.
     first_byte_timer: Option<Pin<Box<Sleep>>>,
     tls_status: TlsStatus,
+    gate: Gate,
 }
 
 impl Connection {
+    /// Holds back this connection's traffic while `gate` is closed.
+    #[must_use]
+    pub fn behind(self, gate: Gate) -> Self {
+        Self { gate, ..self }
+    }
+
     /// Returns a handle to the connection's TLS status.
     #[must_use]
     pub fn tls_status(&self) -> TlsStatus {
@@ -207,6 +216,7 @@ impl fmt::Debug for Connection {
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> IoPoll<()> {
+        ready!(self.gate.poll_open(cx));
         let read = Pin::new(&mut *self.stream).poll_read(cx, buf);
         if read.is_ready() {
             self.first_byte_timer = None;
@@ -219,6 +229,7 @@ impl AsyncRead for Connection {
 
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> IoPoll<usize> {
+        ready!(self.gate.poll_open(cx));
         let written = Pin::new(&mut *self.stream).poll_write(cx, buf);
         self.check_timeout_if_pending(cx, written)
     }
@@ -232,6 +243,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_write_vectored(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bufs: &[IoSlice<'_>]) -> IoPoll<usize> {
+        ready!(self.gate.poll_open(cx));
         let written = Pin::new(&mut *self.stream).poll_write_vectored(cx, bufs);
         self.check_timeout_if_pending(cx, written)
     }

@@ -1,5 +1,11 @@
-# What the scenarios share. Sourcing this starts three nodes, which are stopped and deleted when the scenario ends. They
-# have a directory and ports of their own, so a cluster from `cluster.sh up` can keep running.
+# What the scenarios share. Sourcing this starts a cluster, which is stopped and deleted when the scenario ends. It has
+# a directory and ports of its own, so a cluster from `cluster.sh up` can keep running.
+#
+# It removes these options from the start of the scenario's arguments. They may also follow the name of this file:
+#
+#   --nodes COUNT        the number of nodes (default: 3), which it sets as $nodes, and as $all_nodes: "1 2 3"
+#   --config FILE        a config file for every node
+#   --secret-file FILE   the secret that encrypts the cluster, made if there is no such file
 set -euo pipefail
 
 local_dir=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
@@ -7,6 +13,23 @@ local_dir=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 LEASEHOLD_BIN=$(binary)
 # Variables for another cluster must not reach this one.
 for name in $(compgen -e | grep '^LEASEHOLD_' | grep -vxE 'LEASEHOLD_(BIN|LOCAL_PORT|LOG)'); do unset "$name"; done
+
+bad_usage() { echo "${0##*/}: $1" >&2; exit 64; }
+nodes=3
+while [[ ${1:-} = --* ]]; do
+    [[ $1 != *=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"
+    case $1 in
+        --nodes) nodes=${2:-} ;;
+        --config) export LEASEHOLD_CONFIG=${2:-} ;;
+        --secret-file) export LEASEHOLD_SECRET_FILE=${2:-} ;;
+        *) bad_usage "unknown option $1: use --nodes COUNT, --config FILE or --secret-file FILE" ;;
+    esac
+    [ -n "${2:-}" ] || bad_usage "$1 needs a value"
+    shift 2
+done
+[[ $nodes = [1-9] ]] || bad_usage "--nodes must be a number from 1 to 9"
+all_nodes=$(seq -s ' ' "$nodes")
+
 work=$(mktemp -d "${TMPDIR:-/tmp}/leasehold-scenario.XXXXXX")
 export LEASEHOLD_BIN LEASEHOLD_LOCAL_DIR=$work/cluster LEASEHOLD_LOCAL_PORT=${LEASEHOLD_LOCAL_PORT:-7500}
 
@@ -46,8 +69,8 @@ expect_status() {
 # Waits until every node is a voter and has caught up. Unlike `cluster health`, this also passes on a busy machine.
 await_all_nodes() {
     local node
-    for node in 1 2 3; do eventually on "$node" get any-lock >/dev/null || failed "node $node does not serve"; done
-    echo "all three nodes serve"
+    for node in $all_nodes; do eventually on "$node" get any-lock >/dev/null || failed "node $node does not serve"; done
+    echo "all $nodes nodes serve"
 }
 
 # Only a broken guarantee exits with 1. Any other error, such as a port that is in use, exits with 2.
@@ -58,14 +81,15 @@ clean_up() {
     cluster down 2>/dev/null || true
     [ -z "${has_failed:-}" ] || { echo "The data and logs are in $work" >&2; exit 1; }
     rm -rf "$work"
-    [ "$status" = 0 ] || [ "$status" -gt 128 ] || { echo "The scenario could not be run to its end." >&2; exit 2; }
+    [ "$status" = 0 ] || [ "$status" = 64 ] || [ "$status" -gt 128 ] || { echo "The scenario could not be run to its end." >&2; exit 2; }
 }
 trap clean_up EXIT
 trap 'exit 130' INT
 trap 'exit 143' TERM
 
-step "Start three nodes"
-cluster up 3 2>&1 | grep -v '^export '
-LEASEHOLD_ENDPOINTS=$(address 1),$(address 2),$(address 3)
-export LEASEHOLD_ENDPOINTS
+step "Start $nodes nodes"
+cluster up "$nodes" 2>&1 | tee "$work/up" | grep -v '^export '
+eval "$(grep '^export ' "$work/up")"
+# The directory remembers it, with an absolute path.
+unset LEASEHOLD_CONFIG
 await_all_nodes

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use leasehold_cli_support::args::{OutputArgs, parse_duration};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::local_cluster::NodeAddresses;
 use leasehold_cli_support::output::print_notice;
 use leasehold_client::clock::Clock;
+use leasehold_local_cluster::NodeAddresses;
 
 use crate::drivers::leasehold_apis::{LeaseholdApi, Protocol};
 use crate::drivers::{CompareWorkload, Job, SystemDescription, disk, etcd, leasehold, noop_grpc, redis, zookeeper};

@@ -15,7 +15,8 @@ mod signals;
 #[cfg_attr(any(not(target_os = "linux"), feature = "posix-fallbacks"), path = "posix/mod.rs")]
 mod system;
 
-pub(crate) use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
+pub use signals::CAN_SHARE_PORTS;
+pub(crate) use signals::{NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 use system::abstract_address;
 pub use system::{
     Process, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,

@@ -1,13 +1,14 @@
 //! The signal and socket facilities that differ between Linux and other systems.
 
-pub(crate) use system::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
+pub use system::CAN_SHARE_PORTS;
+pub(crate) use system::{NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 
 #[cfg(all(target_os = "linux", not(feature = "posix-fallbacks")))]
 mod system {
     use rustix::process::{DumpableBehavior, Signal, getpid, set_dumpable_behavior};
 
     /// Whether a process can listen on a port to which another has bound a socket, if both set `SO_REUSEADDR`.
-    pub(crate) const CAN_SHARE_PORTS: bool = true;
+    pub const CAN_SHARE_PORTS: bool = true;
     /// The signals that programs may handle, but that other systems lack.
     pub(crate) const NONSTANDARD_SIGNALS: &[Signal] = &[Signal::POWER];
 
@@ -25,7 +26,7 @@ mod system {
 mod system {
     use rustix::process::{Resource, Rlimit, Signal, setrlimit};
 
-    pub(crate) const CAN_SHARE_PORTS: bool = false;
+    pub const CAN_SHARE_PORTS: bool = false;
     pub(crate) const NONSTANDARD_SIGNALS: &[Signal] = &[];
 
     pub(crate) fn disable_core_dump() {

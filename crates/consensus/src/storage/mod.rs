@@ -5,6 +5,7 @@ pub(crate) mod backup;
 pub(crate) mod data_dir;
 pub mod debug;
 pub(crate) mod descriptors;
+mod faulty_disk;
 pub(crate) mod format_level;
 pub(crate) mod identity;
 pub(crate) mod init_record;
@@ -18,4 +19,5 @@ pub(crate) mod stop_marker;
 
 pub(crate) use backend::disk_space;
 pub use backend::{Backend, Storage};
+pub use faulty_disk::SyncFault;
 pub use log::{LogArchive, MarkerStorage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState};

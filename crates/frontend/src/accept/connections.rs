@@ -103,6 +103,7 @@ impl Acceptor {
             tokio::task::yield_now().await;
             match self.listener.accept().await {
                 Ok((stream, address)) => {
+                    let stream = stream.behind(self.handler.options().client_gate.clone());
                     let Some(slot) = self.slots.allocate(Supply::now(), &self.abort) else { continue };
                     let idle_max = self.handler.options().idle_timeout;
                     let connection = Connection {

@@ -5,7 +5,7 @@ mod redis;
 
 use std::time::Duration;
 
-use leasehold_platform::net::TlsPolicy;
+use leasehold_platform::net::{Gate, TlsPolicy};
 use leasehold_platform::settings::Secret;
 use leasehold_state_machine::CALL_MS_MAX;
 
@@ -86,6 +86,8 @@ pub struct FrontendOptions {
     /// Whether other machines can connect without TLS although the settings do not explicitly allow it. Exported as a
     /// metric.
     pub is_plaintext_exposed: bool,
+    /// Holds back the traffic of all clients while it is closed. Only tests close it.
+    pub client_gate: Gate,
     /// Options of the Dapr API, validated separately by [`DaprOptions::validate`].
     pub dapr: DaprOptions,
     /// Options of the Redis API.
@@ -121,6 +123,7 @@ impl Default for FrontendOptions {
             console_password: None,
             security: None,
             is_plaintext_exposed: false,
+            client_gate: Gate::default(),
             dapr: DaprOptions::default(),
             redis: RedisOptions::default(),
         }

@@ -192,6 +192,15 @@ pub(crate) async fn serve(
                 continue;
             }
         };
+        let gate = server.calls.options().client_gate.clone();
+        if !gate.is_open() {
+            // Not even a rejection may reach this client.
+            runtime::spawn(async move {
+                gate.opened().await;
+                drop(stream);
+            });
+            continue;
+        }
         let Some(slot) = slots.allocate(Supply::now(), abort) else {
             server.stats.rejected_connections.fetch_add(1, Ordering::Relaxed);
             continue;
@@ -217,7 +226,7 @@ pub(crate) async fn serve(
         let (abort, open_connections) = (slot.close_token.clone(), open_connections.subscribe());
         runtime::spawn(async move {
             let serving = async {
-                let wrap_stream = |transport| ClientStream::new(transport, Arc::clone(&server.pause_detector));
+                let wrap_stream = |transport| ClientStream::new(transport, gate, Arc::clone(&server.pause_detector));
                 let stream = match (tls_port, stream) {
                     (Some(port), Transport::Tcp(tcp)) => {
                         let handshake = port.handshake_with(tcp, |tcp| wrap_stream(Transport::Tcp(tcp)));

@@ -17,7 +17,7 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
-use leasehold_platform::net::Peek;
+use leasehold_platform::net::{Gate, Peek};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
@@ -37,6 +37,7 @@ pub(super) struct ClientStream(Arc<ClientStreamInner>);
 
 struct ClientStreamInner {
     stream: Transport,
+    gate: Gate,
     pause_detector: Arc<PauseDetector>,
     /// A lower bound on the arrival time of the most recently read data.
     earliest_arrival: Mutex<Instant>,
@@ -45,10 +46,10 @@ struct ClientStreamInner {
 }
 
 impl ClientStream {
-    pub(super) fn new(stream: Transport, pause_detector: Arc<PauseDetector>) -> Self {
+    pub(super) fn new(stream: Transport, gate: Gate, pause_detector: Arc<PauseDetector>) -> Self {
         let earliest_arrival = Mutex::new(deadline_after(Duration::ZERO));
         let expects_close_notify = AtomicBool::new(false);
-        Self(Arc::new(ClientStreamInner { stream, pause_detector, earliest_arrival, expects_close_notify }))
+        Self(Arc::new(ClientStreamInner { stream, gate, pause_detector, earliest_arrival, expects_close_notify }))
     }
 
     /// Records that the client will send a TLS `close_notify` before it closes the connection.
@@ -88,6 +89,7 @@ impl Peek for ClientStream {
 
 impl AsyncRead for ClientStream {
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        ready!(self.0.gate.poll_open(context));
         let capacity = buffer.remaining();
         ready!(self.0.stream.poll_read(context, buffer))?;
         if buffer.remaining() < capacity {
@@ -99,6 +101,7 @@ impl AsyncRead for ClientStream {
 
 impl AsyncWrite for ClientStream {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        ready!(self.0.gate.poll_open(context));
         self.0.stream.poll_write(context, bytes)
     }
 
@@ -122,8 +125,11 @@ mod tests {
     async fn connect_and_send_command() -> (ClientStream, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut stream =
-            ClientStream::new(Transport::Tcp(listener.accept().await.unwrap().0), Arc::new(PauseDetector::new()));
+        let mut stream = ClientStream::new(
+            Transport::Tcp(listener.accept().await.unwrap().0),
+            Gate::default(),
+            Arc::new(PauseDetector::new()),
+        );
         client.write_all(b"command").await.unwrap();
         assert_eq!(stream.read(&mut [0; 16]).await.unwrap(), 7);
         (stream, client)

@@ -51,6 +51,7 @@ async fn dispatch(subcommand: CliCommand) -> Result<Exit, Failure> {
         | CliCommand::Serve(_)
         | CliCommand::Dev(_)
         | CliCommand::Chaos(_)
+        | CliCommand::LocalCluster(_)
         | CliCommand::Reaper(_)
         | CliCommand::Launch(_) => Err(Failure::internal("internal error: this command has its own entry point")),
     }

@@ -116,9 +116,9 @@ pub(crate) struct ServeArgs {
     /// File that controls the clock, for tests only: see `Clock::from_control_file`
     #[arg(long, value_name = "FILE", hide = true)]
     pub(super) test_clock: Option<PathBuf>,
-    /// File that cuts or delays the connections to peers, for tests only: see `leasehold_chaos::with_test_links`
+    /// File with the faults of the network, the disk and the clock, for tests only: see `FaultFollower`
     #[arg(long, value_name = "FILE", hide = true)]
-    pub(super) test_links: Option<PathBuf>,
+    pub(super) test_faults: Option<PathBuf>,
     /// Format of the logs written to stderr; LEASEHOLD_LOG sets the log level (default: text)
     #[arg(long, env = "LEASEHOLD_LOG_FORMAT", value_enum, ignore_case = true)]
     pub(super) log_format: Option<LogFormat>,

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
-use leasehold_cli_support::local_cluster::DEMO_STORE_NAME;
+use leasehold_local_cluster::DEMO_STORE_NAME;
 use leasehold_platform::settings::Secret;
 use toml::{Table, Value};
 

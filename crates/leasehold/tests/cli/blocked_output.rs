@@ -4,8 +4,8 @@ use std::io::{self, BufRead, BufReader, PipeReader, PipeWriter, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use leasehold_cli_support::local_cluster::{LocalCluster, LocalClusterOptions};
 use leasehold_cli_support::{output, output_queue};
+use leasehold_local_cluster::{LocalCluster, LocalClusterOptions};
 use rustix::io::ioctl_fionbio;
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::path::Path;
 
 use anyhow::{Result, anyhow, ensure};
-use leasehold_cli_support::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_local_cluster::{LocalCluster, LocalClusterOptions};
 use leasehold_platform::net::Dialer;
 
 use crate::page::identifiers;

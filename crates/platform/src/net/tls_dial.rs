@@ -47,6 +47,16 @@ impl Dialer {
     }
 }
 
+impl ClientTls {
+    /// Performs the handshake on a connection to any client port of a node. It offers no application protocol.
+    pub async fn handshake(&self, tcp: TcpStream) -> io::Result<Box<dyn ByteStream>> {
+        let mut config = ClientConfig::clone(&self.0);
+        config.alpn_protocols.clear();
+        let name = ServerName::IpAddress(tcp.peer_addr()?.ip().into());
+        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, tcp).await?))
+    }
+}
+
 /// Dials nodes over TLS on behalf of a client.
 struct ClientTlsDial(ClientTls, AddressCache);
 

@@ -1,5 +1,7 @@
-//! Tests the network and clock faults of `deploy/local/cluster.sh`.
+//! Tests the network, disk and clock faults of `deploy/local/cluster.sh`.
 
+use std::io::{ErrorKind, Read as _, Write as _};
+use std::net::TcpStream;
 use std::process::Output;
 use std::time::Duration;
 
@@ -27,11 +29,11 @@ fn json_from(script: &ClusterScript, node: u16, line: &str) -> Result<Value> {
 }
 
 /// Acquires a lock that may be shared with earlier calls, and returns its token.
-fn new_token(script: &ClusterScript, node: u16) -> Result<u64> {
+pub(crate) fn new_token(script: &ClusterScript, node: u16) -> Result<u64> {
     Ok(json_from(script, node, "acquire probe --shared")?["token"].as_str().context("no token")?.parse()?)
 }
 
-fn ensure_cut_off(script: &ClusterScript, node: u16) -> Result<()> {
+pub(crate) fn ensure_cut_off(script: &ClusterScript, node: u16) -> Result<()> {
     // Unlike a node that is still starting, this one responds to clients.
     json_from(script, node, "cluster status")?;
     let output = run_on(script, node, "acquire probe --shared --timeout 4s")?;
@@ -39,11 +41,11 @@ fn ensure_cut_off(script: &ClusterScript, node: u16) -> Result<()> {
     Ok(())
 }
 
-fn await_all_nodes(script: &ClusterScript) -> Result<()> {
+pub(crate) fn await_all_nodes(script: &ClusterScript) -> Result<()> {
     (1..=3).try_for_each(|node| json_from(script, node, "get probe").map(drop))
 }
 
-fn ensure_fails(script: &ClusterScript, line: &str, code: i32, message: &str) -> Result<()> {
+pub(crate) fn ensure_fails(script: &ClusterScript, line: &str, code: i32, message: &str) -> Result<()> {
     let output = script.run(&line.split(' ').collect::<Vec<_>>())?;
     let stderr = String::from_utf8(output.stderr)?;
     ensure!(output.status.code() == Some(code) && stderr.contains(message), "{line}: {}: {stderr}", output.status);
@@ -73,15 +75,15 @@ fn isolation_outlasts_restart_and_wipe_until_heal() -> Result<()> {
     Ok(())
 }
 
-/// With `LEASEHOLD_OLD_BIN`, this uses a real release that lacks `--test-links`.
+/// With `LEASEHOLD_OLD_BIN`, this uses a real release that lacks `--test-faults`.
 #[test]
 fn directory_of_older_binary_can_be_partitioned_once_its_nodes_are_restarted() -> Result<()> {
     let mut script = ClusterScript::new()?;
     script.binary = std::env::var_os("LEASEHOLD_OLD_BIN").map_or(script.binary.clone(), Into::into);
-    script.wrap_binary(r#"case "$*" in *--test-links*) exit 64 ;; esac"#)?;
+    script.wrap_binary(r#"case "$*" in *--test-faults*) exit 64 ;; esac"#)?;
     script.run_ok(&["up"])?;
     let before = new_token(&script, 1)?;
-    ensure_fails(&script, "isolate 1", 1, "is too old for network and clock faults")?;
+    ensure_fails(&script, "isolate 1", 1, "node 1 runs an older version")?;
     let old = std::mem::replace(&mut script.binary, leasehold_binary()?.to_owned());
     for node in ["1", "2", "3"] {
         ensure_fails(&script, "isolate 1", 1, &format!("run: cluster.sh restart {node}"))?;
@@ -111,6 +113,74 @@ fn cut_affects_one_link_and_isolated_group_stays_connected() -> Result<()> {
     }
     new_token(&script, 1)?;
     ensure_cut_off(&script, 3)
+}
+
+/// A node forwards its clients' requests to the leader, and the leader replicates to it.
+#[test]
+fn one_way_cut_stops_the_requests_of_one_node() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up"])?;
+    await_all_nodes(&script)?;
+    let status = || json_from(&script, 1, "cluster status");
+    let leader = status()?["leader"].as_u64().context("no leader")?;
+    let (follower, other) = (leader as u16 % 3 + 1, (leader as u16 + 1) % 3 + 1);
+    script.run_ok(&["cut", &follower.to_string(), &format!("{leader},{other}"), "--one-way"])?;
+    ensure_cut_off(&script, follower)?;
+    // The leader now has a majority only if its requests reach the follower.
+    script.run_ok(&["kill", &other.to_string()])?;
+    new_token(&script, leader as u16).map(drop)
+}
+
+#[test]
+fn isolation_with_clients_holds_back_every_api_until_heal() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up", "1"])?;
+    new_token(&script, 1)?;
+    let http2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+    let requests: [(u16, &[u8]); 3] =
+        [(0, http2), (2, b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n"), (3, b"PING\r\n")];
+    let send = |stream: &mut TcpStream, request: &[u8], timeout| {
+        stream.set_read_timeout(Some(timeout))?;
+        stream.write_all(request).and_then(|()| stream.read(&mut [0; 4096]))
+    };
+    let connect = |offset: u16| TcpStream::connect(("127.0.0.1", script.port + offset));
+    let mut established = connect(3)?;
+    send(&mut established, b"PING\r\n", CONDITION_TIMEOUT)?;
+    script.run_ok(&["isolate", "1", "--clients"])?;
+    let is_held = |read: std::io::Result<usize>| read.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    for (offset, request) in requests {
+        ensure!(is_held(send(&mut connect(offset)?, request, Duration::from_millis(500))), "port {offset} responds");
+    }
+    ensure!(is_held(send(&mut established, b"PING\r\n", Duration::from_millis(500))));
+    script.run_ok(&["heal"])?;
+    ensure!(send(&mut established, b"", CONDITION_TIMEOUT)? > 0, "the held request gets its response");
+    for (offset, request) in requests {
+        ensure!(send(&mut connect(offset)?, request, CONDITION_TIMEOUT)? > 0, "port {offset} does not respond");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn disk_delays_grants_or_stops_its_node() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up", "1"])?;
+    new_token(&script, 1)?;
+    let is_granted = |timeout: &str| {
+        anyhow::Ok(run_on(&script, 1, &format!("acquire probe --shared --timeout {timeout}"))?.status.success())
+    };
+    script.run_ok(&["disk", "1", "hang"])?;
+    ensure!(!is_granted("2s")?);
+    script.run_ok(&["disk", "1", "1s"])?;
+    ensure!(!is_granted("900ms")? && is_granted("60s")?);
+    script.run_ok(&["disk", "1", "full"])?;
+    ensure!(!is_granted("2s")?);
+    let has_exited =
+        || async { script.run(&["status"]).ok().filter(|status| status.stdout.starts_with(b"node 1: down")) };
+    eventually(CONDITION_TIMEOUT, "the node stops", has_exited).await?;
+    ensure!(script.run_ok(&["logs", "1"])?.contains("No space left on device"));
+    script.run_ok(&["heal"])?;
+    script.run_ok(&["restart", "1"])?;
+    new_token(&script, 1).map(drop)
 }
 
 #[tokio::test]
@@ -154,11 +224,15 @@ fn fault_arguments_are_understood_or_rejected_with_a_remedy() -> Result<()> {
         ("delay 1 -5ms", "'-5ms' is not a duration"),
         ("clock 1 +500ms", "use whole seconds"),
         ("clock 1 +4000d", "use a smaller step"),
-        ("heal 1", "takes no node"),
+        ("heal 1", "unexpected argument '1'"),
+        ("cut 1,2 2", "two different nodes"),
+        ("disk 1", "needs a node and a duration, hang or full"),
+        ("disk 1 slow", "'slow' is not a fault of a disk"),
     ] {
         ensure_fails(&script, line, EXIT_USAGE, message)?;
     }
-    let lines = "isolate 1 02;cut 3,1;cut 1 3;delay 1,2 1s;delay 1 0;delay 2 0.25 S;clock 3 1h30m;clock 3 -2h";
+    let lines = "isolate 1 02;cut 3,1;cut 1 3;delay 1,2 1s;delay 1 0;delay 2 0.25 S;clock 3 1h30m;clock 3 -2h;\
+                 cut 2 1,3 --one-way;flaky 1 3;disk 1 2 hang;disk 2 1s;disk 1 0;isolate 3 --clients";
     lines.split(';').try_for_each(|line| script.run_ok(&line.split(' ').collect::<Vec<_>>()).map(drop))?;
     let status = String::from_utf8(script.run(&["status"])?.stdout)?;
     let faults: Vec<_> = status.lines().filter_map(|line| line.strip_prefix("fault: ")).collect();
@@ -167,6 +241,12 @@ fn fault_arguments_are_understood_or_rejected_with_a_remedy() -> Result<()> {
         "the link between nodes 1 and 3 is cut",
         "the links of node 2 are delayed by 250ms",
         "the clock of node 3 is 30m behind",
+        "the link from node 2 to node 1 is cut",
+        "the link from node 2 to node 3 is cut",
+        "the links of node 1 stall and reset at random",
+        "the links of node 3 stall and reset at random",
+        "the disk of node 2 takes 1s longer for each sync",
+        "node 3 is cut off from the others and from clients",
     ];
     ensure!(faults == expected, "{status}");
     Ok(())

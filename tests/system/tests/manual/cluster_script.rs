@@ -131,15 +131,14 @@ fn up_reports_what_it_waits_for_and_gives_up() -> Result<()> {
     Ok(())
 }
 
-/// On a busy machine, a node's process lacks its command line for a while, both before `exec` and during its exit.
+/// On a busy machine, a node's process takes a while to listen, and lacks its command line during its exit.
 #[test]
 fn script_waits_for_node_that_starts_and_exits_slowly() -> Result<()> {
     let mut script = ClusterScript::new()?;
     let slow_exit = r#"trap 'kill $!; wait; exec sh -c "sleep 1; touch \"\$0\"" "$0.exited"' TERM"#;
-    script.wrap_binary(&format!(r#"case "$*" in *--data-dir*) {slow_exit}; "$real" "$@" & wait; exit ;; esac"#))?;
-    let mut up = script.command(workspace_root().join("deploy/local/cluster.sh"));
-    let up = up.args(["up", "1"]).env("BASH_FUNC_nohup%%", r#"() { sleep 2; exec nohup "$@"; }"#).output()?;
-    ensure!(up.status.success(), "{}", String::from_utf8_lossy(&up.stderr));
+    let slow_start = r#"sleep 2; "$real" "$@" & wait; exit"#;
+    script.wrap_binary(&format!(r#"case "$*" in *--data-dir*) {slow_exit}; {slow_start} ;; esac"#))?;
+    script.run_ok(&["up", "1"])?;
     script.run_ok(&["down"])?;
     ensure!(script.binary.with_extension("exited").exists(), "down returned before the node had exited");
     Ok(())

@@ -1,5 +1,6 @@
 //! Runs the commands and programs in the manual and in `deploy` verbatim.
 
+mod cluster_dir;
 mod cluster_faults;
 mod cluster_scenarios;
 mod cluster_script;

@@ -54,14 +54,17 @@ fn readme_lock_from_grpcurl_survives_partition() -> Result<()> {
     let commands = code_block_after("Start a local cluster")?
         .replace("$PWD/target/debug", &script.binary.parent().context("a directory")?.to_string_lossy())
         .replace("127.0.0.1:7410", &script.client_address(2));
-    let mut shell = script.command("sh");
-    // Node 1 is the default endpoint.
-    shell.args(["-ec", &commands]).current_dir(workspace_root()).env("LEASEHOLD_ENDPOINTS", script.client_address(1));
-    let output = shell.output()?;
-    let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
-    ensure!(output.status.success() && stderr.contains("is cut off from the others"), "{stdout}{stderr}");
-    let token = find_token(&stdout.replace('"', " "))?;
-    ensure!(stdout.matches(&token).count() == 2, "Lock and get should show the same token: {stdout}");
+    // A second run must not wait for the lock of the first.
+    for _ in 0..2 {
+        let mut shell = script.command("sh");
+        // Node 1 is the default endpoint.
+        shell.args(["-ec", &commands]).current_dir(workspace_root());
+        let output = shell.env("LEASEHOLD_ENDPOINTS", script.client_address(1)).output()?;
+        let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
+        ensure!(output.status.success() && stderr.contains("is cut off from the others"), "{stdout}{stderr}");
+        let token = find_token(&stdout.replace('"', " "))?;
+        ensure!(stdout.matches(&token).count() == 2, "Lock and get should show the same token: {stdout}");
+    }
     Ok(())
 }
 

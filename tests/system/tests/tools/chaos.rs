@@ -250,6 +250,22 @@ fn correct_program_keeps_its_data_under_every_fault() {
     assert_eq!(workspace.pids(), [0; 0]);
 }
 
+/// As above, discovery must not lead around the isolation, although the nodes' responses are encrypted.
+#[test]
+fn five_encrypted_nodes_without_a_check_are_inconclusive() {
+    let flags = [UNTIL_STOPPED, "--nodes=5", "--secret-file=secret", "--faults=isolate-holder,lose-quorum", "-ojson"];
+    let program = ["leasehold", "lock", "a", "--ttl=2s", "--", "sleep", "0.3"];
+    let workspace = Workspace::new();
+    let report = run_until(&mut workspace.chaos(&flags, &program), |progress| {
+        let outage = progress.lines().find(|line| line.contains("no quorum"));
+        outage.inspect(|line| assert!(line.contains(", "), "three nodes must be killed: {line}")).is_some()
+            && progress.matches("lease expired and copy").count() >= 3
+    })
+    .json();
+    assert_eq!(report["result"], "inconclusive", "{report}");
+    assert!(workspace.dir.path().join("secret").exists());
+}
+
 #[test]
 fn holder_is_identified_on_every_api() {
     if !has_python() {

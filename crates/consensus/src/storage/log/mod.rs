@@ -46,7 +46,7 @@ use parking_lot::Mutex;
 pub use record::{StoredLogId, StoredPayload, StoredVote};
 use record::{from_stored, to_stored};
 use tokio::sync::{oneshot, watch};
-pub(crate) use wal::{SEGMENT_BYTES, open as open_wal};
+pub(crate) use wal::{DiskRead, SEGMENT_BYTES, open as open_wal};
 pub use wal::{Wal, WalState};
 
 use crate::storage::{Storage, remedy};

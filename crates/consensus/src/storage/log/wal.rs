@@ -28,7 +28,7 @@ pub struct WalState {
 pub(super) type StoredEntries = Vec<(StoredLogId, StoredPayload)>;
 
 /// A deferred, blocking read of entries from disk.
-pub(super) type DiskRead = Box<dyn FnOnce() -> io::Result<StoredEntries> + Send>;
+pub(crate) type DiskRead = Box<dyn FnOnce() -> io::Result<StoredEntries> + Send>;
 
 /// A write-ahead log of entries and votes. Writes are readable immediately. They become durable in order, and are
 /// guaranteed to be durable once a subsequent [`Wal::sync`] has completed.

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Command;
 
 use flate2::read::GzDecoder;
-use leasehold_cli_support::local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_local_cluster::{LocalCluster, LocalClusterOptions};
 use tempfile::TempDir;
 
 use crate::binary;
@@ -13,7 +13,8 @@ use crate::support::{RunOutput, leasehold, run, signals, wait_until_ready};
 
 pub(super) const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released");
 /// The data and the backups name these peer ports. Nodes would try them, and reach whatever listens there now.
-const CUT_RECORDED_PORTS: &str = "27412 cut\n27422 cut\n27432 cut\n";
+const CUT_RECORDED_PORTS: &str =
+    r#"{"links": {"27412": {"is_cut": true}, "27422": {"is_cut": true}, "27432": {"is_cut": true}}}"#;
 
 pub(super) struct Archive {
     dir: TempDir,
@@ -51,7 +52,7 @@ impl Archive {
         let mut local = LocalCluster::prepare(3, options).unwrap();
         let secret_file = Some(self.path(&format!("{name}-secret"))).filter(|path| path.exists());
         for node in &mut local.nodes {
-            node.flags.extend(["--bootstrap=false".into(), "--test-links".into(), self.path("links").into()]);
+            node.flags.extend(["--bootstrap=false".into(), "--test-faults".into(), self.path("links").into()]);
             node.flags.extend(secret_file.iter().flat_map(|path| ["--secret-file".into(), path.into()]));
         }
         Nodes { local, secret_file }

@@ -8,10 +8,10 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ChildStdout, Command, ExitStatus, Output, Stdio};
 use std::time::Duration;
 
-use leasehold_cli_support::local_cluster::{
+use leasehold_client::clock::{Clock, Moment};
+use leasehold_local_cluster::{
     LocalCluster, LocalClusterOptions, LocalNode, bind_five_digit_port, leasehold_variables,
 };
-use leasehold_client::clock::{Clock, Moment};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 use tempfile::{NamedTempFile, TempDir};

@@ -9,13 +9,14 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
+use leasehold_cli_support::os;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::TcpSocket;
 
-use crate::os;
+use crate::faults::node_faults;
 
 /// The flag of `serve` that takes the pid of this process, and kills the node when this process exits.
-pub(super) const END_WITH_PARENT_FLAG: &str = "--end-with-parent";
+pub(crate) const END_WITH_PARENT_FLAG: &str = "--end-with-parent";
 /// The only `LEASEHOLD_*` variables that a node inherits. The others configure the user's real nodes.
 const INHERITED_VARIABLES: [&str; 2] = ["LEASEHOLD_LOG", "LEASEHOLD_FAILPOINTS"];
 const FIVE_DIGIT_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
@@ -40,7 +41,10 @@ pub fn bind_five_digit_port() -> io::Result<TcpSocket> {
 fn bind(port: u16, can_share: bool) -> io::Result<TcpSocket> {
     let (socket, address) = (TcpSocket::new_v4()?, SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
     socket.set_reuseaddr(can_share)?;
-    socket.bind(address).map_err(|error| io::Error::new(error.kind(), format!("{address}: {error}")))?;
+    socket.bind(address).map_err(|error| match error.kind() {
+        kind @ io::ErrorKind::AddrInUse => io::Error::new(kind, format!("port {port} is in use")),
+        kind => io::Error::new(kind, format!("{address}: {error}")),
+    })?;
     Ok(socket)
 }
 
@@ -51,6 +55,14 @@ pub struct NodeAddresses {
     pub peer: String,
     pub http: String,
     pub redis: Option<String>,
+}
+
+impl NodeAddresses {
+    /// Returns the addresses of a node with consecutive ports.
+    pub(crate) fn from_first_port(port: u16) -> Self {
+        let [client, peer, http, redis] = [0, 1, 2, 3].map(|offset| format!("127.0.0.1:{}", port + offset));
+        Self { client, peer, http, redis: Some(redis) }
+    }
 }
 
 /// A `leasehold serve` process on loopback, which is killed on drop. Changes to the fields apply from the next start.
@@ -102,17 +114,6 @@ impl LocalNode {
         self.reserve(0)
     }
 
-    /// Reserves the ports of a stopped node again, if its start had to release them.
-    pub fn restore_reservations(&mut self) -> io::Result<()> {
-        if self.reserved_ports.is_empty() {
-            let NodeAddresses { client, peer, http, redis } = self.addresses.clone();
-            for address in [client, peer, http].into_iter().chain(redis) {
-                self.reserve(address.parse::<SocketAddr>().map_err(io::Error::other)?.port())?;
-            }
-        }
-        Ok(())
-    }
-
     /// Makes the ports refuse connections, and lets the node listen on them. Outside Linux, that ends their reservation.
     pub fn unblock_ports(&mut self) {
         if !os::CAN_SHARE_PORTS {
@@ -129,9 +130,19 @@ impl LocalNode {
 
     /// Starts the node on its existing data, unless it is running.
     pub fn start(&mut self) -> io::Result<()> {
-        if self.process.is_some() {
-            return Ok(());
+        if self.process.is_none() {
+            self.process = Some(self.command()?.spawn()?);
         }
+        Ok(())
+    }
+
+    /// Makes the node follow the faults of the cluster in `dir`, from its next start.
+    pub(crate) fn enable_faults(&mut self, dir: &Path) {
+        self.flags.extend([node_faults::FLAG.into(), node_faults::path(dir, self.id).into()]);
+    }
+
+    /// Returns the command that starts the node, and lets it listen on its ports.
+    pub(crate) fn command(&mut self) -> io::Result<Command> {
         let log: Stdio = match &self.log_pipe {
             Some(pipe) => pipe.try_clone()?.into(),
             None => OpenOptions::new().create(true).append(true).open(&self.log_path)?.into(),
@@ -148,13 +159,13 @@ impl LocalNode {
         command.env("LEASEHOLD_BOOTSTRAP", "true");
         command.args(["--peers", &self.peers]).args(&self.flags).envs(self.variables.iter().cloned());
         // A node that ends with this process is shielded from the terminal's signals, so that this process controls its
-        // shutdown. Any other node must receive Ctrl-C.
+        // shutdown. Any other child must receive Ctrl-C.
         if self.flags.iter().any(|flag| flag == END_WITH_PARENT_FLAG) {
             command.process_group(0);
         }
         self.unblock_ports();
-        self.process = Some(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?);
-        Ok(())
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        Ok(command)
     }
 
     /// Returns the process id, or `None` if the node is not running.

@@ -1,7 +1,4 @@
-//! The launcher for `demo`, `dev --nodes`, `bench`, `chaos` and the tests. Each node is a child process on loopback,
-//! with a temporary data directory.
-
-mod node;
+//! A cluster whose nodes are children of this process, with temporary data directories.
 
 use std::fs::Permissions;
 use std::io;
@@ -9,17 +6,19 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use leasehold_cli_support::exit::Failure;
 use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
 use leasehold_platform::net::Dialer;
 use tempfile::TempDir;
 
-use self::node::END_WITH_PARENT_FLAG;
-pub use self::node::{LocalNode, NodeAddresses, bind_five_digit_port, leasehold_variables};
-use crate::exit::Failure;
+use crate::faults::{Faults, node_faults};
+use crate::node::{END_WITH_PARENT_FLAG, LocalNode, NodeAddresses};
+use crate::process::NodeProcess;
 
 /// The name of the Dapr lock store that `dev` and `demo` provide.
 pub const DEMO_STORE_NAME: &str = "lockstore";
-const CLIENT_PORT_DEFAULT: u16 = 7400;
+pub const NODES_MAX: u64 = 9;
+pub(crate) const CLIENT_PORT_DEFAULT: u16 = 7400;
 /// The distance between the first ports of two nodes.
 const PORTS_PER_NODE: u64 = 10;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -46,6 +45,8 @@ pub struct LocalClusterOptions<'a> {
     pub ports: Ports,
     /// Whether to also listen for Redis clients.
     pub enable_redis: bool,
+    /// Whether the nodes follow [`LocalCluster::set_faults`]. Their connections to peers then pass through a proxy.
+    pub enable_faults: bool,
     /// Additional flags for `leasehold serve`.
     pub node_flags: &'a [&'a str],
     /// The contents of every node's config file.
@@ -74,9 +75,14 @@ impl LocalCluster {
         let dir = builder.tempdir_in(&parent).map_err(no_dir)?;
         let create_nodes = |first_port: Option<u16>| -> io::Result<Vec<LocalNode>> {
             let node = |id: u64| {
-                let last_port = first_port.map(|first| u16::try_from(u64::from(first) + PORTS_PER_NODE * (id - 1) + 3));
-                let last_port = last_port.transpose().map_err(|_| io::Error::other("a port is above 65535"))?;
-                LocalNode::new(id, &program, dir.path(), last_port.map(|last| last - 3), options.enable_redis)
+                let port = first_port.map(|first| first_port_of(first, id).ok_or("a port is above 65535"));
+                LocalNode::new(
+                    id,
+                    &program,
+                    dir.path(),
+                    port.transpose().map_err(io::Error::other)?,
+                    options.enable_redis,
+                )
             };
             (1..=count).map(node).collect()
         };
@@ -102,7 +108,23 @@ impl LocalCluster {
         for node in &mut nodes {
             (node.flags, node.peers) = (flags.clone(), peers.clone());
         }
-        Ok(Self { nodes, dir })
+        let mut cluster = Self { nodes, dir };
+        if options.enable_faults {
+            node_faults::publish(cluster.dir.path(), &cluster.addresses(), &Faults::default())?;
+            cluster.nodes.iter_mut().for_each(|node| node.enable_faults(cluster.dir.path()));
+        }
+        Ok(cluster)
+    }
+
+    /// Replaces the active faults, and waits until the nodes enforce them. This needs `enable_faults`.
+    pub async fn set_faults(&self, faults: &Faults) -> Result<(), Failure> {
+        node_faults::publish(self.dir.path(), &self.addresses(), faults)?;
+        for node in &self.nodes {
+            if let Some(process) = node.pid().and_then(NodeProcess::new) {
+                node_faults::wait_for_ack(self.dir.path(), node.id, process).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Starts a new cluster and waits until it has formed.
@@ -199,31 +221,19 @@ impl LocalCluster {
     }
 }
 
+/// Returns the first of a node's four ports, or `None` if the last one would be above 65535.
+pub(crate) fn first_port_of(cluster_port: u16, id: u64) -> Option<u16> {
+    u16::try_from(u64::from(cluster_port) + PORTS_PER_NODE * (id - 1) + 3).ok().map(|last| last - 3)
+}
+
 /// Returns the value of `--peers` for these ids and peer addresses.
-pub fn peer_list<'a>(peers: impl Iterator<Item = (u64, &'a String)>) -> String {
+pub(crate) fn peer_list<'a>(peers: impl Iterator<Item = (u64, &'a String)>) -> String {
     peers.map(|(id, address)| format!("{id}={address}")).collect::<Vec<_>>().join(",")
 }
 
 /// Returns whether all nodes have applied the same entries, including the first leader's bootstrap entry.
 pub fn is_formed(status: &StatusResponse) -> bool {
     !status.cluster_id.is_empty() && status.nodes.iter().all(|node| node.applied == status.nodes[0].applied)
-}
-
-/// Returns the environment variables that point every kind of client at `nodes`. Clients that accept only one address
-/// get `single`.
-pub fn client_variables(nodes: &[NodeAddresses], single: &NodeAddresses) -> Vec<(&'static str, String)> {
-    let list = |address: fn(&NodeAddresses) -> Option<&str>| nodes.iter().filter_map(address).collect::<Vec<_>>();
-    let mut variables = vec![
-        ("LEASEHOLD_ENDPOINTS", list(|node| Some(&node.client)).join(",")),
-        ("LEASEHOLD_HTTP", list(|node| Some(&node.http)).join(",")),
-    ];
-    if let Some(redis) = &single.redis {
-        variables.push(("LEASEHOLD_REDIS_URL", format!("redis://{redis}")));
-        variables.push(("LEASEHOLD_REDIS_SENTINELS", list(|node| node.redis.as_deref()).join(",")));
-    }
-    variables.push(("DAPR_GRPC_ENDPOINT", single.client.clone()));
-    variables.push(("DAPR_HTTP_ENDPOINT", format!("http://{}", single.http)));
-    variables
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! One direction of a proxied connection, for the proxies of `chaos` and for `serve --test-links`.
+//! One direction of a proxied connection, for the links between nodes and for the proxies of `chaos`.
 
 use std::io;
 use std::time::Duration;
@@ -12,25 +12,26 @@ pub(super) const CHUNK_BYTES: usize = 64 << 10;
 const HELD_CHUNKS_MAX: usize = 64;
 
 /// What one read has returned.
-pub(super) struct Chunk {
+#[derive(Debug)]
+pub struct Chunk {
     /// Empty at the end of the stream.
-    pub(super) bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     read_at: Instant,
 }
 
 impl Chunk {
     /// Returns the part of `delay` that has not passed since the chunk was read.
-    pub(super) fn remaining(&self, delay: Duration) -> Duration {
+    pub fn remaining(&self, delay: Duration) -> Duration {
         delay.saturating_sub(self.read_at.elapsed())
     }
 }
 
-/// Copies `from` to `to`. Each chunk is written once `hold` has returned it.
+/// Copies `from` to `to`. Each chunk is written once `hold` has returned it. An error from `hold` ends the copying.
 ///
 /// Reading continues while a chunk is held, so the delays of successive chunks overlap instead of adding up. The end of
 /// the stream and a read error are held like data: across a partition, neither side learns that the other has closed.
 #[expect(clippy::disallowed_methods, reason = "the time delays traffic, and decides nothing about a lease")]
-pub(super) async fn relay<Held: Future<Output = Chunk>>(
+pub async fn relay<Held: Future<Output = io::Result<Chunk>>>(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     hold: impl Fn(Chunk) -> Held,
@@ -49,7 +50,7 @@ pub(super) async fn relay<Held: Future<Output = Chunk>>(
     };
     let writing = async move {
         while let Some((chunk, read)) = chunks.recv().await {
-            let chunk = hold(chunk).await;
+            let chunk = hold(chunk).await?;
             read?;
             to.write_all(&chunk.bytes).await?;
             to.flush().await?;
@@ -72,7 +73,7 @@ mod tests {
         let ((mut sender, from), (to, mut receiver)) = (duplex(16), duplex(16));
         tokio::spawn(relay(from, to, async |chunk| {
             sleep(chunk.remaining(Duration::from_millis(200))).await;
-            chunk
+            Ok(chunk)
         }));
         let start = Instant::now();
         tokio::spawn(async move {

@@ -1,0 +1,271 @@
+//! Starts, stops and freezes the nodes of a directory. Each operation returns once it is in effect.
+
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+use std::{fs, io};
+
+use futures_util::future::join_all;
+use leasehold_cli_support::exit::Failure;
+use leasehold_platform::net::Dialer;
+use rustix::process::Signal;
+use tokio::time::{sleep, timeout};
+
+use super::ClusterDir;
+use super::settings::{PORT_VARIABLE, Settings, port_from_env};
+use crate::cluster::peer_list;
+use crate::faults::{DiskFault, join_ids, node_faults};
+use crate::files::{self, failure, file_failure};
+use crate::node::LocalNode;
+use crate::process::{NodeProcess, POLL_INTERVAL, State};
+use crate::variables::LocalSecret;
+
+/// How long a node has between SIGTERM and SIGKILL.
+const GRACE_PERIOD: Duration = Duration::from_secs(10);
+/// How long a new process may take to listen, or a signal to take effect.
+const PROCESS_TIMEOUT: Duration = Duration::from_secs(60);
+/// How much of its log explains the exit of a node.
+const EXIT_LOG_LINES: usize = 5;
+
+impl ClusterDir {
+    /// Starts the nodes that are not running, with this process's settings.
+    pub(crate) async fn up(&mut self, count: Option<u64>) -> Result<(), Failure> {
+        let _lock = self.lock().await?;
+        self.adopt_settings()?;
+        let (dir, own_count) = (self.path.display(), self.node_count());
+        if count.is_some_and(|count| count != own_count) {
+            return Err(Failure::usage(format!(
+                "{dir} already contains a cluster of {own_count} nodes; run down and remove it, or set LEASEHOLD_LOCAL_DIR"
+            )));
+        }
+        let (down, port, own_port) = (self.ids_in(State::Exited), port_from_env()?, self.settings.first_port);
+        if port.is_some_and(|port| port != own_port) && down != self.ids() {
+            return Err(Failure::usage(format!(
+                "the cluster in {dir} runs on the ports from {own_port}; run down first, or unset {PORT_VARIABLE}"
+            )));
+        }
+        self.settings.set_first_port(port)?;
+        self.start(&down, self.can_enforce_faults()?).await?;
+        self.record("up", &self.ids())
+    }
+
+    /// Stops these nodes if they are running, and starts them with this process's settings.
+    pub(crate) async fn restart(&mut self, ids: &[u64]) -> Result<(), Failure> {
+        let _lock = self.lock().await?;
+        self.adopt_settings()?;
+        let can_enforce_faults = self.can_enforce_faults()?;
+        self.terminate(ids).await?;
+        self.start(ids, can_enforce_faults).await?;
+        self.record_for("restart", ids)
+    }
+
+    /// Resumes the frozen nodes, and starts those that are down.
+    pub(super) async fn revive(&self) -> Result<(), Failure> {
+        let frozen = self.ids_in(State::Frozen);
+        if !frozen.is_empty() {
+            self.resume(&frozen).await?;
+        }
+        let _lock = self.lock().await?;
+        // A verb may have changed the settings since this directory was opened.
+        let (current, down) = (Self::open(&self.path)?, self.ids_in(State::Exited));
+        if down.is_empty() {
+            return Ok(());
+        }
+        current.start(&down, current.can_enforce_faults()?).await?;
+        self.record_for("restart", &down)
+    }
+
+    pub(crate) async fn down(&self) -> Result<(), Failure> {
+        let _lock = self.lock().await?;
+        self.terminate(&self.ids()).await?;
+        self.record("down", &self.ids())
+    }
+
+    pub(crate) async fn kill(&self, ids: &[u64]) -> Result<(), Failure> {
+        let _lock = self.lock().await?;
+        signal_all(&self.running(ids)?, Signal::KILL, State::Exited).await?;
+        self.forget_pids(ids);
+        self.record_for("kill", ids)
+    }
+
+    pub(crate) async fn wipe(&self, ids: &[u64]) -> Result<(), Failure> {
+        let _lock = self.lock().await?;
+        signal_all(&self.processes(ids), Signal::KILL, State::Exited).await?;
+        self.forget_pids(ids);
+        for dir in ids.iter().map(|id| self.node_path(*id, "")).filter(|dir| dir.exists()) {
+            fs::remove_dir_all(&dir).map_err(|error| file_failure(&dir, &error))?;
+        }
+        self.record_for("wipe", ids)
+    }
+
+    pub(crate) async fn freeze(&self, ids: &[u64]) -> Result<(), Failure> {
+        let _lock = self.lock().await?;
+        signal_all(&self.running(ids)?, Signal::STOP, State::Frozen).await?;
+        self.record_for("stop", ids)
+    }
+
+    pub(crate) async fn resume(&self, ids: &[u64]) -> Result<(), Failure> {
+        let _lock = self.lock().await?;
+        signal_all(&self.running(ids)?, Signal::CONT, State::Running).await?;
+        self.record_for("cont", ids)
+    }
+
+    pub(crate) fn state(&self, id: u64) -> State {
+        self.process(id).map_or(State::Exited, NodeProcess::state)
+    }
+
+    pub(crate) fn describe_process(&self, id: u64) -> String {
+        match self.process(id).map(|process| (process.state(), process.pid())) {
+            Some((State::Running, pid)) => format!("running (pid {pid})"),
+            Some((State::Frozen, pid)) => format!("stopped (pid {pid})"),
+            Some((State::Exited, _)) | None => "down".to_owned(),
+        }
+    }
+
+    pub(crate) fn log_tail(&self, id: u64, count: usize) -> Result<String, Failure> {
+        let log = files::read(&self.node_path(id, ".log"))?.unwrap_or_default();
+        let lines: Vec<_> = log.lines().collect();
+        Ok(lines[lines.len().saturating_sub(count)..].join("\n"))
+    }
+
+    /// Fails if this node has exited although its disk has space, and nobody has stopped it.
+    pub(super) fn ensure_no_crash(&self, id: u64) -> Result<(), Failure> {
+        let has_crashed = self.state(id) == State::Exited && self.node_path(id, ".pid").exists();
+        if !has_crashed || self.faults()?.disk(id) == Some(DiskFault::Full) {
+            return Ok(());
+        }
+        let (log, tail) = (self.node_path(id, ".log"), self.log_tail(id, EXIT_LOG_LINES)?);
+        Err(failure(format!("node {id} exited; see {}, which ends with:\n{tail}", log.display())))
+    }
+
+    pub(super) fn process(&self, id: u64) -> Option<NodeProcess> {
+        let pid = fs::read_to_string(self.node_path(id, ".pid")).ok()?.trim().parse().ok()?;
+        NodeProcess::new(pid).filter(|process| process.has_data_dir(&self.node_path(id, "")))
+    }
+
+    pub(super) fn ids_in(&self, state: State) -> Vec<u64> {
+        self.ids().into_iter().filter(|id| self.state(*id) == state).collect()
+    }
+
+    fn node_path(&self, id: u64, extension: &str) -> PathBuf {
+        self.path.join(format!("node-{id}{extension}"))
+    }
+
+    fn processes(&self, ids: &[u64]) -> Vec<NodeProcess> {
+        ids.iter().filter_map(|id| self.process(*id)).collect()
+    }
+
+    /// Fails unless each of these nodes has a process.
+    fn running(&self, ids: &[u64]) -> Result<Vec<NodeProcess>, Failure> {
+        ids.iter().map(|id| self.process(*id).ok_or_else(|| failure(format!("node {id} is not running")))).collect()
+    }
+
+    fn forget_pids(&self, ids: &[u64]) {
+        // A stale file is harmless.
+        ids.iter().for_each(|id| drop(fs::remove_file(self.node_path(*id, ".pid"))));
+    }
+
+    fn record_for(&self, verb: &str, ids: &[u64]) -> Result<(), Failure> {
+        self.record(&format!("{verb} {}", join_ids(ids)), ids)
+    }
+
+    /// Reads the settings again, because another verb may have held the lock, and applies the environment to them.
+    fn adopt_settings(&mut self) -> Result<(), Failure> {
+        if let Some(settings) = Settings::load(&self.path)? {
+            self.settings = settings;
+        }
+        self.settings.apply_env_variables()?;
+        self.settings.secret_file().map(|file| LocalSecret::prepare(file, &self.path)).transpose().map(drop)
+    }
+
+    /// The nodes may run an older release, as in the rehearsal of an upgrade. It would ignore an active fault.
+    fn can_enforce_faults(&self) -> Result<bool, Failure> {
+        let program = self.settings.program()?;
+        let mut help = Command::new(&program);
+        help.args(["serve", node_faults::FLAG, "none", "--help"]).stdout(Stdio::null()).stderr(Stdio::null());
+        let is_current = help.status().map_err(|error| cannot_run(&program, &error))?.success();
+        if !is_current && !self.faults()?.list().is_empty() {
+            let program = program.display();
+            return Err(failure(format!(
+                "{program} is too old for faults: run cluster.sh heal first, or use a current build"
+            )));
+        }
+        Ok(is_current)
+    }
+
+    /// Stops all at once, because a node that waits for the others must not hold this up.
+    async fn terminate(&self, ids: &[u64]) -> Result<(), Failure> {
+        let processes = self.processes(ids);
+        for process in &processes {
+            process.signal(Signal::TERM);
+            process.signal(Signal::CONT);
+        }
+        let exits = processes.iter().map(|process| process.wait_until(|state| state == State::Exited));
+        if timeout(GRACE_PERIOD, join_all(exits)).await.is_err() {
+            signal_all(&self.processes(ids), Signal::KILL, State::Exited).await?;
+        }
+        self.forget_pids(ids);
+        Ok(())
+    }
+
+    /// Starts nodes that are down, and waits until they listen.
+    ///
+    /// A mistake must not be remembered. So the ports are saved only if they are free, and the variables only once the
+    /// nodes have accepted them.
+    async fn start(&self, ids: &[u64], can_enforce_faults: bool) -> Result<(), Failure> {
+        let (program, addresses) = (self.settings.program()?, self.addresses());
+        let prepare = |id: &u64| {
+            let node = LocalNode::new(*id, &program, &self.path, Some(self.settings.first_port_of(*id)), true);
+            node.map_err(|error| {
+                failure(format!("{error}: stop `leasehold dev` or the other cluster, or set {PORT_VARIABLE}"))
+            })
+        };
+        let mut nodes = ids.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
+        self.settings.save_layout(&self.path)?;
+        node_faults::publish(&self.path, &addresses, &self.faults()?)?;
+        let mut started = Vec::new();
+        for node in &mut nodes {
+            node.peers = peer_list((1..).zip(addresses.iter().map(|node| &node.peer)));
+            if can_enforce_faults {
+                node.enable_faults(&self.path);
+            }
+            // Its own process group keeps the signals of this terminal from the node.
+            let child = node
+                .command()
+                .and_then(|mut command| command.envs(self.settings.node_variables()).process_group(0).spawn());
+            let mut child = child.map_err(|error| cannot_run(&program, &error))?;
+            files::replace(&self.node_path(node.id, ".pid"), &format!("{}\n", child.id()))?;
+            started.extend(NodeProcess::new(child.id()).map(|process| (node.id, &node.addresses.client, process)));
+            // This process may outlive the node.
+            std::thread::spawn(move || child.wait());
+        }
+        for (id, address, process) in started {
+            let listening = async {
+                while process.state() != State::Exited && Dialer::tcp().dial(address).await.is_err() {
+                    sleep(POLL_INTERVAL).await;
+                }
+            };
+            let too_slow = |_| failure(format!("node {id} does not listen on {address}; run: cluster.sh logs {id}"));
+            timeout(PROCESS_TIMEOUT, listening).await.map_err(too_slow)?;
+            self.ensure_no_crash(id)?;
+        }
+        self.settings.save_variables(&self.path)
+    }
+}
+
+/// Signals all processes at once, and waits until each is in the `expected` state or has exited.
+async fn signal_all(processes: &[NodeProcess], signal: Signal, expected: State) -> Result<(), Failure> {
+    processes.iter().for_each(|process| process.signal(signal));
+    for process in processes {
+        let has_obeyed = process.wait_until(|state| state == expected || state == State::Exited);
+        let ignored =
+            |_| failure(format!("process {} does not react to signals: is it another user's?", process.pid()));
+        timeout(PROCESS_TIMEOUT, has_obeyed).await.map_err(ignored)?;
+    }
+    Ok(())
+}
+
+fn cannot_run(program: &Path, error: &io::Error) -> Failure {
+    failure(format!("cannot run {}: {error}; set LEASEHOLD_BIN", program.display()))
+}

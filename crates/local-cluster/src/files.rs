@@ -1,0 +1,36 @@
+//! The small files through which the processes of a local cluster communicate.
+
+use std::io::{self, Write as _};
+use std::path::Path;
+
+use leasehold_cli_support::exit::{Exit, Failure};
+use tempfile::NamedTempFile;
+
+/// Returns the failure of a verb that was understood, but could not be carried out.
+pub(crate) fn failure(message: impl Into<String>) -> Failure {
+    Failure::new(Exit::Custom(1), message)
+}
+
+pub(crate) fn file_failure(path: &Path, error: &io::Error) -> Failure {
+    failure(format!("{}: {error}", path.display()))
+}
+
+/// Returns `None` if there is no such file.
+pub(crate) fn read(path: &Path) -> Result<Option<String>, Failure> {
+    match std::fs::read(path) {
+        Ok(bytes) => Ok(Some(String::from_utf8_lossy(&bytes).into_owned())),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(file_failure(path, &error)),
+    }
+}
+
+/// Replaces a file atomically, because another process may read it at any time. Only its owner can read it.
+pub(crate) fn replace(path: &Path, text: &str) -> Result<(), Failure> {
+    let replace = || -> io::Result<()> {
+        let mut file = NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
+        file.write_all(text.as_bytes())?;
+        file.persist(path)?;
+        Ok(())
+    };
+    replace().map_err(|error| file_failure(path, &error))
+}
