@@ -52,7 +52,7 @@ pub(crate) enum CliCommand {
     Completions(manual::CompletionsArgs),
     /// Print the man pages, or write them to a directory
     Man(manual::ManArgs),
-    #[command(subcommand, hide = true, bin_name = "cluster.sh", about = cluster_script::ABOUT, after_help = Verb::HELP)]
+    #[command(subcommand, hide = true, about = cluster_script::ABOUT, after_help = Verb::HELP)]
     LocalCluster(ScriptCommand),
     /// Internal: supervise the command that `lock` runs
     #[command(hide = true)]
@@ -84,7 +84,7 @@ const SECTIONS: [(&str, &[&str]); 7] = [
 
 /// Returns the CLI definition, with its subcommands grouped by task in the help.
 pub(crate) fn command_with_sections() -> clap::Command {
-    let command = Cli::command();
+    let command = Cli::command().mut_subcommand("local-cluster", cluster_script::with_script_usage);
     let width = SECTIONS.iter().flat_map(|(_, names)| *names).map(|name| name.len()).max().unwrap_or(0);
     let header = *command.get_styles().get_header();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();

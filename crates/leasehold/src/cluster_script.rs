@@ -1,6 +1,6 @@
 //! The hidden subcommand behind `deploy/local/cluster.sh`.
 
-use clap::Subcommand;
+use clap::{Command, Subcommand};
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_local_cluster::Verb;
 
@@ -10,6 +10,14 @@ pub(crate) const ABOUT: &str = "A Leasehold cluster of real processes on this ma
 pub(crate) enum ScriptCommand {
     #[command(flatten)]
     Verb(Verb),
+}
+
+/// Makes the help and the errors name the script, which is what the user has typed.
+pub(crate) fn with_script_usage(command: Command) -> Command {
+    command.override_usage("cluster.sh <COMMAND>").mut_subcommands(|verb| {
+        let usage = verb.clone().bin_name(format!("cluster.sh {}", verb.get_name())).render_usage().to_string();
+        verb.override_usage(usage.trim_start_matches("Usage: ").to_owned())
+    })
 }
 
 pub(crate) async fn run(command: ScriptCommand) -> Result<Exit, Failure> {

@@ -1,10 +1,11 @@
 //! The small files through which the processes of a local cluster communicate.
 
+use std::fs::Permissions;
 use std::io::{self, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use leasehold_cli_support::exit::{Exit, Failure};
-use tempfile::NamedTempFile;
 
 /// Returns the failure of a verb that was understood, but could not be carried out.
 pub(crate) fn failure(message: impl Into<String>) -> Failure {
@@ -24,10 +25,16 @@ pub(crate) fn read(path: &Path) -> Result<Option<String>, Failure> {
     }
 }
 
-/// Replaces a file atomically, because another process may read it at any time. Only its owner can read it.
+/// Replaces a file atomically, because another process may read it at any time.
 pub(crate) fn replace(path: &Path, text: &str) -> Result<(), Failure> {
+    replace_with_mode(path, text, 0o666)
+}
+
+/// Like [`replace`], with these permissions, less the umask.
+pub(crate) fn replace_with_mode(path: &Path, text: &str, mode: u32) -> Result<(), Failure> {
+    let dir = path.parent().unwrap_or(Path::new("."));
     let replace = || -> io::Result<()> {
-        let mut file = NamedTempFile::new_in(path.parent().unwrap_or(Path::new(".")))?;
+        let mut file = tempfile::Builder::new().permissions(Permissions::from_mode(mode)).tempfile_in(dir)?;
         file.write_all(text.as_bytes())?;
         file.persist(path)?;
         Ok(())

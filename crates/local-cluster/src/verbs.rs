@@ -75,7 +75,7 @@ pub struct NodesAndAmount {
 impl Verb {
     /// The part of the script's help that follows the verbs.
     pub const HELP: &str = "\
-NODES are numbers or `leader`, such as `2`, `1,2` or `leader 3`. A verb succeeds once it is in effect.
+NODES are numbers or `leader`, such as `2`, `1,2` or `leader 3`. A verb returns once it is in effect.
 Fencing tokens follow the nodes' clocks forward, and heal does not lower them again.
 
 Environment:

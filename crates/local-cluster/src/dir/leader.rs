@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::output::print_notice;
-use leasehold_client::cluster_status;
+use leasehold_client::{StatusResponse, cluster_status};
 use tokio::time::{sleep, timeout};
 
 use super::ClusterDir;
@@ -23,12 +23,30 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 const REPORT_INTERVAL: Duration = Duration::from_secs(4);
 
 impl ClusterDir {
-    /// Waits for a leader after a start. Fails at once if a node crashes.
+    /// Waits for a leader after a start, and for its followers. Fails at once if a node crashes.
     pub(crate) async fn wait_until_up(&self) -> Result<u64, Failure> {
         let heal = if self.faults()?.list().is_empty() { "" } else { "run cluster.sh heal to end the faults, or " };
         let remedy = format!("{heal}see the logs in {}", self.path.display());
         let ensure_no_crash = || self.ids().into_iter().try_for_each(|id| self.ensure_no_crash(id));
-        self.wait_for_leader(START_TIMEOUT, &remedy, ensure_no_crash).await
+        let leader = self.wait_for_leader(START_TIMEOUT, &remedy, ensure_no_crash).await?;
+        // A new node that is cut off before it has the first entries cannot elect another leader. So the next verb must
+        // find the cluster formed, unless a fault already prevents that.
+        let (mut target, seconds) = (None, START_TIMEOUT.as_secs());
+        let catch_up = async {
+            while self.faults()?.list().is_empty() && self.ids_in(State::Running) == self.ids() {
+                if let Some(status) = self.status().await?.filter(|status| !status.cluster_id.is_empty()) {
+                    let own = status.nodes.iter().filter(|node| node.id <= self.node_count());
+                    let applied: Vec<_> = own.map(|node| node.applied).collect();
+                    if applied.iter().min() >= target.get_or_insert(applied.iter().max().copied()).as_ref() {
+                        return Ok(status.leader.unwrap_or(leader));
+                    }
+                }
+                sleep(RETRY_DELAY).await;
+            }
+            ensure_no_crash().map(|()| leader)
+        };
+        let lagging = |_| failure(format!("not all nodes have caught up after {seconds} seconds; {remedy}"));
+        timeout(START_TIMEOUT, catch_up).await.map_err(lagging)?
     }
 
     pub(crate) async fn find_leader(&self) -> Result<u64, Failure> {
@@ -58,7 +76,7 @@ impl ClusterDir {
         let poll = async {
             loop {
                 check()?;
-                if let Some(leader) = self.leader().await? {
+                if let Some(leader) = self.status().await?.and_then(|status| status.leader) {
                     return Ok(leader);
                 }
                 sleep(RETRY_DELAY).await;
@@ -78,14 +96,15 @@ impl ClusterDir {
         }
     }
 
-    async fn leader(&self) -> Result<Option<u64>, Failure> {
+    /// Returns the status if it names a possible leader.
+    async fn status(&self) -> Result<Option<StatusResponse>, Failure> {
         let ids = self.possible_leaders()?;
         if ids.is_empty() {
             return Ok(None);
         }
         let options = self.settings.client_options(&self.endpoints(&ids))?;
         let status = timeout(STATUS_TIMEOUT, cluster_status(&options)).await.ok().and_then(Result::ok);
-        Ok(status.and_then(|status| status.leader).filter(|leader| ids.contains(leader)))
+        Ok(status.filter(|status| status.leader.is_some_and(|leader| ids.contains(&leader))))
     }
 
     /// Returns the running nodes that clients reach, and whose links to a majority are intact. Any other node may still

@@ -129,7 +129,8 @@ impl ClusterDir {
         let deaf = others.into_iter().find(|(id, _)| self.state(*id) != State::Exited);
         if let Some((id, _)) = deaf.filter(|_| faults != active) {
             return Err(failure(format!(
-                "node {id} runs an older version, and would ignore this; with a current build, run: cluster.sh restart {id}"
+                "node {id} runs an older version, and would ignore this; set LEASEHOLD_BIN to a current build, and \
+                 run: cluster.sh restart {id}"
             )));
         }
         let enforce = async {

@@ -64,8 +64,10 @@ impl Settings {
     }
 
     pub(super) fn save_variables(&self, dir: &Path) -> Result<(), Failure> {
-        let variables = serde_json::to_string_pretty(&self.variables);
-        files::replace(&dir.join("variables"), &variables.map_err(|error| Failure::internal(error.to_string()))?)
+        let text =
+            serde_json::to_string_pretty(&self.variables).map_err(|error| Failure::internal(error.to_string()))?;
+        // A variable may hold a password.
+        files::replace_with_mode(&dir.join("variables"), &text, 0o600)
     }
 
     /// Saves the size and the ports. `nodes` comes last, because it turns the directory into a cluster.
