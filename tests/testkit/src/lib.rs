@@ -22,7 +22,8 @@ pub mod percentiles;
 pub mod phase;
 pub mod third_party;
 pub mod token_audit;
-pub mod workload;
+
+pub use leasehold_checker::workload;
 
 use std::path::{Path, PathBuf};
 

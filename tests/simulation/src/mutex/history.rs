@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use leasehold_testkit::checker::UnrecordedGrant;
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::history::{Acquire, Call, Record, Release, Renew, Response};
+use leasehold_testkit::history::{Acquire, Call, Record, Release, Renew, Response, observed_mode, observed_request};
 
 use super::call::{Method, MutexCall, Reply, Round, Wait};
 use super::logged_hold::{LoggedGrant, LoggedHold};
@@ -48,7 +48,7 @@ fn convert(round: &Round, call: &MutexCall, grant: Option<LoggedGrant>) -> Optio
         attempts: 1,
         ttl_ms,
         wait_ms: None,
-        mode: round.request.mode,
+        mode: observed_mode(round.request.mode),
         session: None,
         replaces: None,
         lock_delay_ms: 0,
@@ -72,7 +72,7 @@ fn convert(round: &Round, call: &MutexCall, grant: Option<LoggedGrant>) -> Optio
             };
             let granted =
                 Response::Granted { token, lease, left_ms: left_ms?, needs_confirmation: false, slot, min_hold_ms: 0 };
-            (Call::Acquire(Acquire { request: Some(request), wait_ms, ..try_lock }), granted)
+            (Call::Acquire(Acquire { request: Some(observed_request(request)), wait_ms, ..try_lock }), granted)
         }
         Method::Renew => {
             let failure = if is_lost { Response::LeaseGone } else { Response::Unknown };

@@ -7,7 +7,7 @@ use leasehold_state_machine::{LossReason, Outcome, RenewOutcome, RequestId, SetV
 use super::facts::{Facts, LogFacts, parse_lease_id};
 use super::replay::{Replay, ReplayedGrant};
 use super::report::{Invariant::C6, Report};
-use crate::history::{Acquire, Call, Record, Response};
+use crate::history::{Acquire, Call, Record, Response, logged_request};
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(log) = &facts.log else { return };
@@ -25,9 +25,10 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
                 count + log.hold_renewal_counts.get(&lease).unwrap_or(&0) >= *acknowledged
             }),
             // A denied request must not have been granted: no client would be aware of the grant.
-            (Call::Acquire(acquire), Response::Held | Response::WaitEnded | Response::Deadlock) => {
-                granted.as_ref().zip(acquire.request).map(|(granted, request)| !granted.contains(&request))
-            }
+            (Call::Acquire(acquire), Response::Held | Response::WaitEnded | Response::Deadlock) => granted
+                .as_ref()
+                .zip(acquire.request)
+                .map(|(granted, request)| !granted.contains(&logged_request(request))),
             _ => is_confirmed_by_log(facts, log, record),
         };
         let Some(found) = found.filter(|found| *found || log.is_complete) else { continue };
@@ -42,7 +43,7 @@ fn is_confirmed_by_log(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -
         (Call::Release(release), Response::Released(true)) => {
             let request =
                 facts.tokens.get(&release.token).and_then(|history| history.first_acquire()?.granted_request());
-            let is_released_hold = request.is_some_and(|request| log.released_holds.contains(&request));
+            let is_released_hold = request.is_some_and(|request| log.released_holds.contains(&logged_request(request)));
             Some(is_released_hold || is_released_once(log, release.token, false))
         }
         (Call::ForceRelease(release), Response::Released(true)) => Some(is_released_once(log, release.token, true)),
@@ -70,7 +71,7 @@ fn is_released_once(log: &LogFacts<'_>, token: u64, forced: bool) -> bool {
 
 /// Returns whether the log contains the grant, or `None` if the request cannot be looked up.
 fn log_contains_grant(facts: &Facts<'_>, log: &LogFacts<'_>, acquire: &Acquire, token: u64) -> Option<bool> {
-    let request = acquire.request?;
+    let request = logged_request(acquire.request?);
     if let Some(replay) = &facts.replay {
         return Some(replay.grant(token).is_some_and(|grant| grant.request == request));
     }
@@ -100,7 +101,7 @@ mod tests {
         Fixture, acquire_op, default_acquire as acquire_call, granted_outcome, queued_outcome, request_id, session_id,
     };
     use super::C6;
-    use crate::history::{Call, Response};
+    use crate::history::{Call, Response, logged_request};
 
     fn sample_log() -> Fixture {
         let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
@@ -178,7 +179,7 @@ mod tests {
         let renewal = Operation::Hold(Hold { acquire, token: Some(FencingToken(1)) });
         let history = |released| {
             let outcome = Outcome::Released(vec![ReleaseOutcome { released, reason: None, still_held: false }]);
-            let end = Operation::EndHold(EndHold { request: request_id(1), exit_status: None });
+            let end = Operation::EndHold(EndHold { request: logged_request(request_id(1)), exit_status: None });
             let log = Fixture::default().log_bootstrap().log_entry(25, renewal.clone(), granted_outcome("a", 1));
             let fixture = log.log_entry(30, end, outcome).finish_node_log(1).with_grant("a", 1, 5, 12);
             fixture.with_renewal("a", 1, 24, 26).with_release("a", 1, 29, 31)

@@ -8,14 +8,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use leasehold_state_machine::RequestId;
-
 use super::entry_times::LatestApplyTimes;
 use super::facts::Facts;
 use super::outages::Outages;
 use super::replay::ReplayedGrant;
 use super::report::{Invariant::C14, Report};
-use crate::history::{Call, Response};
+use crate::history::{Call, RequestId, Response, observed_request};
 
 /// Minimum slack for a superseded or duplicate send. A node that is still joining after all faults have ended cannot
 /// see that another send was granted elsewhere, so it keeps its own pending for up to `leader-wait-max`.
@@ -25,7 +23,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(replay) = &facts.replay else { return };
     let mut granted: BTreeMap<RequestId, Vec<&ReplayedGrant>> = BTreeMap::new();
     for grant in replay.grants.values() {
-        granted.entry(grant.request).or_default().push(grant);
+        granted.entry(observed_request(grant.request)).or_default().push(grant);
     }
     let mut send_counts: BTreeMap<_, usize> = BTreeMap::new();
     for record in facts.records {

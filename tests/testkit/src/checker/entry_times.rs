@@ -2,7 +2,7 @@
 
 use super::facts::Facts;
 use crate::clock::Moment;
-use crate::history::{Call, Response};
+use crate::history::{Call, Response, logged_request};
 
 /// A log entry with the times of the client call that produced it.
 pub(super) struct TimedEntry {
@@ -27,7 +27,7 @@ pub(super) fn timed_entries(facts: &Facts<'_>) -> Vec<TimedEntry> {
                 log.successful_releases(release.token).next().map(|first| &first.command)
             }
             (Call::Acquire(acquire), Response::Granted { needs_confirmation: false, .. }) => {
-                let sends = acquire.request.and_then(|request| log.acquires.get(&request));
+                let sends = acquire.request.and_then(|request| log.acquires.get(&logged_request(request)));
                 sends.and_then(|sends| sends.first()).map(|(_, applied)| applied)
             }
             _ => None,

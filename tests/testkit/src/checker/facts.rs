@@ -1,106 +1,34 @@
 //! Indexes the checker's input once for use by all checks.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::mem::discriminant;
+use std::ops::Deref;
 
+pub(super) use leasehold_checker::checks::TokenHistory;
+use leasehold_checker::checks::{Facts as HistoryFacts, GrantEvidence, LogEvidence};
 use leasehold_state_machine::{
     Acquire, Command, ConditionalRenew, GrantChange, GrantedLock, LeaseId, LeaseRequest, OpenSessionOutcome, Operation,
     Outcome, ReleaseOutcome, RenewOutcome, RequestId, SetValueOutcome, UpdateGrant,
 };
 
+use super::entry_times::LatestApplyTimes;
 use super::replay::Replay;
 use super::{CheckerInput, TimingBounds, UnrecordedGrant};
 use crate::clock::Moment;
 use crate::dump::{DumpEntry, NodeLog};
-use crate::history::{Call, FaultRecord, Record, Response};
+use crate::history::{FaultRecord, Record, logged_request, observed_request};
 
 /// The checker's input, with lookup indexes.
 pub(super) struct Facts<'a> {
     pub(super) node_logs: &'a [NodeLog],
     pub(super) bounds: &'a TimingBounds,
     pub(super) faults: &'a [FaultRecord],
-    pub(super) records: &'a [Record],
-    pub(super) unrecorded_grants: &'a [UnrecordedGrant],
-    /// Client calls by fencing token. A client received the grant if the token's history contains an acquire.
-    pub(super) tokens: BTreeMap<u64, TokenHistory<'a>>,
-    /// Client calls by lease or session id.
-    pub(super) leases: BTreeMap<&'a str, LeaseHistory<'a>>,
+    history: HistoryFacts<'a>,
     /// The most complete log of any node.
     pub(super) log: Option<LogFacts<'a>>,
     /// The replay of that log through the reference model, if the log is complete and matches the model.
     pub(super) replay: Option<Replay>,
     /// The replay, if the log does not match the model.
     pub(super) mismatched_replay: Option<Replay>,
-}
-
-/// The client calls that involve one fencing token.
-#[derive(Default)]
-pub(super) struct TokenHistory<'a> {
-    /// Acquires that returned this token. More than one request here is a violation.
-    pub(super) acquires: Vec<&'a Record>,
-    /// Releases, force-releases, cancels, and conversions that would replace the grant.
-    pub(super) ending_calls: Vec<&'a Record>,
-    /// Points at which the client assumed that it held the lock.
-    pub(super) assume_held_records: Vec<&'a Record>,
-}
-
-impl<'a> TokenHistory<'a> {
-    /// Returns the acquire that returned this token.
-    pub(super) fn first_acquire(&self) -> Option<&'a Record> {
-        self.acquires.first().copied()
-    }
-
-    /// Returns a time before which the grant's minimum hold cannot have passed. Returns `None` if it has no minimum, or
-    /// if a force-release or a cancel may have overridden it.
-    pub(super) fn earliest_min_hold_end(&self) -> Option<Moment> {
-        let record = self.first_acquire()?;
-        let min_hold_ms = record.as_grant()?.0.min_hold_ms;
-        (min_hold_ms > 0 && !self.may_be_forced_or_cancelled()).then(|| record.sent_at().plus_ms(min_hold_ms))
-    }
-
-    pub(super) fn may_be_forced_or_cancelled(&self) -> bool {
-        self.ending_calls.iter().any(|record| matches!(record.call, Call::ForceRelease(_) | Call::Cancel(_)))
-    }
-
-    /// Returns whether a release of the grant had succeeded before `moment`.
-    pub(super) fn was_released_before(&self, moment: Moment) -> bool {
-        let mut releases = self.ending_calls.iter().filter(|record| record.response == Response::Released(true));
-        releases.any(|record| record.completed_at.is_some_and(|at| at < moment))
-    }
-
-    /// Returns the earliest call that may have ended the grant, given that `release` reported success. A call without a
-    /// response is retried. If the leader changes in between, the retry may report success for the effect of the first
-    /// call, or of another client's force-release.
-    pub(super) fn earliest_possible_release(&self, release: &'a Record) -> &'a Record {
-        let same = |other: &&&'a Record| {
-            discriminant(&other.call) == discriminant(&release.call)
-                && matches!(other.response, Response::Unknown | Response::Released(true))
-        };
-        self.ending_calls.iter().filter(same).copied().min_by_key(|other| other.invoked_at).unwrap_or(release)
-    }
-}
-
-/// The client calls that involve one lease or session.
-#[derive(Default)]
-pub(super) struct LeaseHistory<'a> {
-    /// The acquires or session opens that created the lease, and its renewals, whatever their outcome.
-    pub(super) extending_calls: Vec<&'a Record>,
-    pub(super) close_calls: Vec<&'a Record>,
-    /// The latest time until which the lease was guaranteed, and the call that established it.
-    pub(super) guaranteed_until: Option<(Moment, &'a Record)>,
-}
-
-/// Returns the minimum lifetime of the lease that this response guarantees, measured from when the call was sent.
-fn guaranteed_ttl_ms(record: &Record) -> Option<u64> {
-    match (&record.call, &record.response) {
-        // A grant cannot precede its request, so the full TTL counts from the send even if the response reports less.
-        // `Lock` reports more, because it includes the wait.
-        (Call::Acquire(acquire), Response::Granted { left_ms, .. }) => Some(acquire.ttl_ms.max(*left_ms)),
-        // A retry finds the session already open and does not extend it.
-        (Call::OpenSession(open), Response::Opened { left_ms }) => Some(open.ttl_ms.min(*left_ms)),
-        (Call::Renew(renew), Response::Renewed { left_ms }) => Some(renew.ttl_ms.max(*left_ms)),
-        _ => None,
-    }
 }
 
 /// A logged command's position and outcome.
@@ -153,7 +81,7 @@ pub(super) struct LogFacts<'a> {
 }
 
 impl<'a> Facts<'a> {
-    pub(super) fn new(input: &'a CheckerInput) -> Self {
+    pub(super) fn new(input: &'a CheckerInput, unrecorded_grants: &'a [UnrecordedGrant]) -> Self {
         let node_logs = &input.node_logs;
         let most_complete = node_logs.iter().max_by_key(|log| {
             (log.is_complete(), log.committed_entries().last().map_or(0, |entry| entry.index), log.entries.len())
@@ -163,121 +91,54 @@ impl<'a> Facts<'a> {
             Some(replay) if !replay.mismatches.is_empty() => (None, Some(replay)),
             replay => (replay, None),
         };
-        Self {
+        let mut facts = Self {
             node_logs,
             bounds: &input.bounds,
             faults: &input.history.faults,
-            records: &input.history.records,
-            unrecorded_grants: &[],
-            tokens: index_by_token(&input.history.records),
-            leases: index_by_lease(&input.history.records),
+            history: HistoryFacts::new(&input.history.records, unrecorded_grants),
             log: most_complete.map(LogFacts::from_log),
             replay,
             mismatched_replay,
-        }
-    }
-
-    /// Returns each token that a client received, in ascending order, with the acquire that returned it.
-    pub(super) fn acquires(&self) -> impl DoubleEndedIterator<Item = (u64, &'a Record)> {
-        self.tokens.iter().filter_map(|(token, history)| Some((*token, history.first_acquire()?)))
+        };
+        facts.history.log = facts.collect_log_evidence();
+        facts
     }
 
     /// Returns the request id, token and record of every successful acquire that has a request id, in token order.
     pub(super) fn observed_grants(&self) -> impl Iterator<Item = (RequestId, u64, &'a Record)> {
         let acquires = self.tokens.values().flat_map(|history| &history.acquires);
-        acquires.filter_map(|record| Some((record.granted_request()?, record.as_grant()?.1, *record)))
+        acquires.filter_map(|record| Some((logged_request(record.granted_request()?), record.as_grant()?.1, *record)))
     }
 
-    /// Returns when each request's cancel completed. The request's wait or grant had definitely ended by then.
-    pub(super) fn cancel_times(&self) -> BTreeMap<RequestId, Moment> {
-        let cancel_time = |record: &Record| match (&record.call, &record.response) {
-            (Call::Cancel(request), Response::Cancelled) => Some((*request, record.completed_at?)),
-            _ => None,
-        };
-        self.records.iter().filter_map(cancel_time).collect()
-    }
-
-    /// Returns whether a command may have ended the grant. This is false only if the replayed log shows that the grant
-    /// expired or never ended.
-    pub(super) fn may_have_ended_by_command(&self, token: u64) -> bool {
-        self.replay.as_ref().and_then(|replay| replay.grant(token)).is_none_or(|grant| grant.was_ended_by_command())
-    }
-
-    /// Returns the calls that ended a grant or tried to, including force-releases.
-    pub(super) fn calls_ending_grant<'b>(
-        &'b self,
-        token_history: &'b TokenHistory<'a>,
-    ) -> impl Iterator<Item = &'a Record> {
-        let lease = token_history.first_acquire().and_then(|record| record.as_grant()).map(|(.., lease)| lease);
-        let closes = lease.and_then(|lease| self.leases.get(lease)).map_or(&[][..], |lease| &lease.close_calls);
-        token_history.ending_calls.iter().chain(closes).copied()
+    /// Collects what the log adds to the checks of the history.
+    fn collect_log_evidence(&self) -> LogEvidence {
+        let mut evidence = LogEvidence::default();
+        if let Some(log) = &self.log {
+            let first_release =
+                |token: &u64| Some((*token, log.successful_releases(*token).next()?.command.entry.index));
+            evidence.release_indexes = log.releases.keys().filter_map(first_release).collect();
+        }
+        let Some(replay) = &self.replay else { return evidence };
+        for grant in replay.grants.values() {
+            let logged = GrantEvidence { index: grant.index, was_ended_by_command: grant.was_ended_by_command() };
+            evidence.grants.insert(grant.token, logged);
+        }
+        let apply_times = LatestApplyTimes::from_facts(self);
+        let ends = replay.ends_by_request().into_iter().map(|(request, end)| {
+            let ended_by = end.index.and_then(|index| apply_times.upper_bound(index)).unwrap_or(Moment(u64::MAX));
+            (observed_request(request), (ended_by, end.may_start_lock_delay))
+        });
+        evidence.request_ends = Some(ends.collect());
+        evidence
     }
 }
 
-fn index_by_token(records: &[Record]) -> BTreeMap<u64, TokenHistory<'_>> {
-    let mut tokens: BTreeMap<u64, TokenHistory<'_>> = BTreeMap::new();
-    let mut tokens_of: BTreeMap<RequestId, Vec<u64>> = BTreeMap::new();
-    for record in records {
-        match &record.call {
-            Call::Acquire(acquire) => {
-                if let Response::Granted { token, .. } = record.response {
-                    tokens.entry(token).or_default().acquires.push(record);
-                    if let Some(request) = acquire.request {
-                        tokens_of.entry(request).or_default().push(token);
-                    }
-                }
-                if let Some(replaced) = acquire.replaces {
-                    tokens.entry(replaced).or_default().ending_calls.push(record);
-                }
-            }
-            Call::Release(release) | Call::ForceRelease(release) => {
-                tokens.entry(release.token).or_default().ending_calls.push(record);
-            }
-            Call::AssumeHeld { token } => tokens.entry(*token).or_default().assume_held_records.push(record),
-            Call::OpenSession(_)
-            | Call::Renew(_)
-            | Call::CloseLease(_)
-            | Call::SetValue { .. }
-            | Call::Cancel(_)
-            | Call::Wait { .. }
-            | Call::Get => {}
-        }
-    }
-    for record in records {
-        let Call::Cancel(request) = &record.call else { continue };
-        for token in tokens_of.get(request).into_iter().flatten() {
-            tokens.entry(*token).or_default().ending_calls.push(record);
-        }
-    }
-    tokens
-}
+impl<'a> Deref for Facts<'a> {
+    type Target = HistoryFacts<'a>;
 
-fn index_by_lease(records: &[Record]) -> BTreeMap<&str, LeaseHistory<'_>> {
-    let mut leases: BTreeMap<&str, LeaseHistory<'_>> = BTreeMap::new();
-    for record in records {
-        let extended_lease = match &record.call {
-            Call::OpenSession(open) => Some(&*open.session),
-            Call::Renew(renew) => Some(&*renew.lease),
-            Call::CloseLease(lease) => {
-                leases.entry(lease).or_default().close_calls.push(record);
-                None
-            }
-            // An acquire under a session, or a conversion, does not extend its lease.
-            Call::Acquire(acquire) if acquire.session.is_none() && acquire.replaces.is_none() => {
-                record.as_grant().map(|(.., lease)| lease)
-            }
-            _ => None,
-        };
-        let Some(lease) = extended_lease else { continue };
-        let lease_history = leases.entry(lease).or_default();
-        lease_history.extending_calls.push(record);
-        if let Some(until) = guaranteed_ttl_ms(record).map(|ms| record.sent_at().plus_ms(ms))
-            && lease_history.guaranteed_until.is_none_or(|(last, _)| last <= until)
-        {
-            lease_history.guaranteed_until = Some((until, record));
-        }
+    fn deref(&self) -> &Self::Target {
+        &self.history
     }
-    leases
 }
 
 impl<'a> LogFacts<'a> {

@@ -4,13 +4,13 @@ use leasehold_state_machine::{
     Attempt, BootstrapCluster, CancelAcquire, CloseLease, CloseLeaseOutcome, ClusterId, Command, FencingToken,
     ForceRelease, GrantOutcome, GrantedLock, HeldLock, LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limits,
     LockRequest, LogTime, LossReason, Mode, OpenSession, OpenSessionOutcome, Operation, Outcome, Principal,
-    QueueOutcome, ReleaseOutcome, Renew, RenewLease, RenewOutcome, RequestId, Wait,
+    QueueOutcome, ReleaseOutcome, Renew, RenewLease, RenewOutcome, Wait,
 };
 
 use super::{CheckerInput, Invariant, check};
 use crate::clock::Moment;
 use crate::dump::{DumpEntry, DumpEntryKind, NodeLog};
-use crate::history::{self, Acquire, Call, FaultRecord, ObservedHolder, Record, Response};
+use crate::history::{self, Acquire, Call, FaultRecord, ObservedHolder, Record, RequestId, Response, logged_request};
 
 /// Returns a request id of client 7.
 pub(super) fn request_id(counter: u64) -> RequestId {
@@ -159,7 +159,7 @@ impl Fixture {
         sent: u64,
         completed: u64,
         revision: u64,
-        holders: &[(u64, Mode)],
+        holders: &[(u64, history::Mode)],
     ) -> Self {
         let holders = holders.iter().map(|(token, mode)| ObservedHolder { token: *token, left_ms: 1, mode: *mode });
         let response = Response::Read { revision, holders: holders.collect() };
@@ -329,7 +329,7 @@ pub(super) fn acquire_op_with(
     customize: impl FnOnce(&mut leasehold_state_machine::Acquire),
 ) -> Operation {
     let mut acquire = leasehold_state_machine::Acquire {
-        request: request_id(counter),
+        request: logged_request(request_id(counter)),
         attempt,
         lowest_unanswered: 1,
         namespace: "default".into(),
@@ -344,7 +344,11 @@ pub(super) fn acquire_op_with(
 }
 
 pub(super) fn cancel_op(counter: u64) -> Operation {
-    Operation::CancelAcquire(CancelAcquire { request: request_id(counter), attempt: 1, unless_renewed: false })
+    Operation::CancelAcquire(CancelAcquire {
+        request: logged_request(request_id(counter)),
+        attempt: 1,
+        unless_renewed: false,
+    })
 }
 
 /// Returns the outcome of an acquire that was granted immediately.

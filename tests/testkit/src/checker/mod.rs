@@ -1,14 +1,13 @@
 //! The checker used by all test runs. It checks histories and logs against the invariants in docs/correctness.md.
 //!
+//! The checks that need only the history are in `leasehold_checker`, which the product shares. Those here need logs.
+//!
 //! Each invariant has its own file, with at least one test that deliberately violates it. C10 (fencing) and C13
 //! (progress) need data that histories and logs do not contain. [`check_fencing`] and [`check_progress`] add their
 //! results to the same report.
 
 mod c01_log_consistency;
-mod c02_tokens;
-mod c03_denials;
-mod c03_grants;
-mod c04_early_grants;
+mod c02_logged_tokens;
 mod c05_timely_expiry;
 mod c06_durability;
 mod c07_at_most_once;
@@ -16,29 +15,26 @@ mod c08_fifo;
 mod c09_ownership;
 mod c10_fencing;
 mod c11_log_time;
-mod c12_reads;
 mod c13_progress;
 mod c14_notification;
 mod c15_revocation;
-mod c17_min_hold;
-mod c18_slots;
+mod c18_logged_slots;
 mod entry_times;
 mod facts;
 #[cfg(test)]
 mod fixture;
-mod intervals;
-mod linearizable;
+#[cfg(test)]
+mod history_tests;
 mod outages;
 mod replay;
-mod report;
 
 pub use c10_fencing::{Resource, ResourceAccess, check as check_fencing};
 pub use c13_progress::{FinalNodeState, Recovery, check as check_progress};
-pub use report::{Invariant, Report, Violation};
+pub use leasehold_checker::checks::{Invariant, Report, UnrecordedGrant, Violation};
 
 use facts::Facts;
+use leasehold_checker::checks::{self, report};
 
-use crate::clock::Moment;
 use crate::dump::NodeLog;
 use crate::history::History;
 
@@ -51,15 +47,6 @@ pub struct CheckerInput {
     pub node_logs: Vec<NodeLog>,
     /// The limits that the run was configured with.
     pub bounds: TimingBounds,
-}
-
-/// A grant to a client whose calls are not in the history. It justifies denials while it lasts.
-#[derive(Debug, Clone)]
-pub struct UnrecordedGrant {
-    /// The lock, as `namespace/name`.
-    pub lock: String,
-    pub from: Moment,
-    pub until: Moment,
 }
 
 /// The timing limits that the checks depend on.
@@ -101,24 +88,19 @@ pub fn check(input: &CheckerInput) -> Report {
 /// Like [`check`], for a run in which further clients used the same locks.
 #[must_use]
 pub fn check_with_unrecorded_grants(input: &CheckerInput, unrecorded_grants: &[UnrecordedGrant]) -> Report {
-    let facts = Facts { unrecorded_grants, ..Facts::new(input) };
+    let facts = Facts::new(input, unrecorded_grants);
     let mut report = Report::default();
     c01_log_consistency::check(&facts, &mut report);
-    c02_tokens::check(&facts, &mut report);
-    c03_grants::check(&facts, &mut report);
-    c03_denials::check(&facts, &mut report);
-    c04_early_grants::check(&facts, &mut report);
+    checks::check(&facts, &mut report);
+    c02_logged_tokens::check(&facts, &mut report);
     c05_timely_expiry::check(&facts, &mut report);
     c06_durability::check(&facts, &mut report);
     c07_at_most_once::check(&facts, &mut report);
     c08_fifo::check(&facts, &mut report);
     c09_ownership::check(&facts, &mut report);
     c11_log_time::check(&facts, &mut report);
-    c12_reads::check(&facts, &mut report);
     c14_notification::check(&facts, &mut report);
     c15_revocation::check(&facts, &mut report);
-    c17_min_hold::check(&facts, &mut report);
-    c18_slots::check(&facts, &mut report);
-    linearizable::check(&facts, &mut report);
+    c18_logged_slots::check(&facts, &mut report);
     report
 }

@@ -1,93 +1,30 @@
-//! The client history of a run: every call, timed on a single clock.
+//! The client history of a run, which `leasehold_checker` defines, and what the test rigs add to it.
 
 mod journal;
-mod record;
-mod recorder;
 
 pub use journal::Journal;
-pub use record::COVERAGE_KINDS;
-pub use record::{Acquire, Call, FaultRecord, ObservedHolder, OpenSession, Record, Release, Renew, Response};
-pub use recorder::{RecordSink, Recorder};
+pub use leasehold_checker::history::*;
 
-use std::collections::BTreeMap;
-use std::io::{self, BufRead, Write};
+use leasehold_state_machine as logged;
 
-use serde::{Deserialize, Serialize};
-
-/// Everything recorded in one run.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct History {
-    /// The calls, in no particular order.
-    pub records: Vec<Record>,
-    /// The faults injected during the run.
-    pub faults: Vec<FaultRecord>,
+/// Converts a request id from a history to its type in a node's log.
+#[must_use]
+pub fn logged_request(RequestId { client, counter }: RequestId) -> logged::RequestId {
+    logged::RequestId { client, counter }
 }
 
-#[derive(Serialize, Deserialize)]
-enum HistoryLine {
-    #[serde(rename = "call")]
-    Record(Record),
-    #[serde(rename = "fault")]
-    Fault(FaultRecord),
+/// Converts a request id from a node's log to its type in a history.
+#[must_use]
+pub fn observed_request(logged::RequestId { client, counter }: logged::RequestId) -> RequestId {
+    RequestId { client, counter }
 }
 
-impl History {
-    /// Counts the records of each of the `COVERAGE_KINDS`. A kind with a count of 0 was not tested.
-    #[must_use]
-    pub fn counts_by_kind(&self) -> BTreeMap<&'static str, usize> {
-        let mut counts = BTreeMap::from(COVERAGE_KINDS.map(|kind| (kind, 0)));
-        for kind in self.records.iter().flat_map(Record::coverage_kinds) {
-            *counts.entry(kind).or_default() += 1;
-        }
-        counts
-    }
-
-    /// Writes the history as one JSON object per line.
-    pub fn write(&self, mut writer: impl Write) -> io::Result<()> {
-        let records = self.records.iter().cloned().map(HistoryLine::Record);
-        for line in records.chain(self.faults.iter().cloned().map(HistoryLine::Fault)) {
-            serde_json::to_writer(&mut writer, &line)?;
-            writer.write_all(b"\n")?;
-        }
-        writer.flush()
-    }
-
-    /// Reads a history written by [`History::write`].
-    pub fn read(reader: impl BufRead) -> io::Result<Self> {
-        let mut history = Self::default();
-        for line in reader.lines() {
-            match serde_json::from_str(&line?)? {
-                HistoryLine::Record(record) => history.records.push(record),
-                HistoryLine::Fault(fault) => history.faults.push(fault),
-            }
-        }
-        Ok(history)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::clock::Moment;
-
-    #[test]
-    fn history_round_trips_through_json_lines() {
-        let recorder = Recorder::new();
-        recorder.push(Record {
-            worker: 3,
-            lock: "default/a".into(),
-            invoked_at: Moment::now(),
-            first_sent_at: None,
-            completed_at: Some(Moment::now()),
-            call: Call::Renew(Renew { lease: "00ff".into(), token: Some(7), ttl_ms: 1000 }),
-            response: Response::Renewed { left_ms: 1000 },
-        });
-        let fault = recorder.begin_fault("kill -9", Some(2));
-        recorder.end_fault(fault);
-        let history = recorder.take();
-        let mut bytes = Vec::new();
-        history.write(&mut bytes).unwrap();
-        assert_eq!(History::read(bytes.as_slice()).unwrap(), history);
-        assert!(history.records[0].invoked_at > Moment(0));
+/// Converts a mode from a node's log to its type in a history.
+#[must_use]
+pub fn observed_mode(mode: logged::Mode) -> Mode {
+    match mode {
+        logged::Mode::Exclusive => Mode::Exclusive,
+        logged::Mode::Shared => Mode::Shared,
+        logged::Mode::Permits { permits, limit } => Mode::Permits { permits, limit },
     }
 }

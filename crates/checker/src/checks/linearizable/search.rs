@@ -21,15 +21,15 @@ use crate::clock::Moment;
 
 /// An operation and the interval in which it may have taken effect.
 #[derive(Debug, Clone)]
-pub(super) struct TimedOperation {
-    pub(super) operation: Operation,
-    pub(super) begin: Moment,
+pub struct TimedOperation {
+    pub operation: Operation,
+    pub begin: Moment,
     /// `None` if the operation may take effect at any time from `begin` on, or never.
-    pub(super) end: Option<Moment>,
+    pub end: Option<Moment>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum SearchResult {
+pub enum SearchResult {
     Linearizable,
     /// No linearization exists. `stuck_operation` is the input index of the operation at which the furthest attempt
     /// failed, and `holders` are the tokens that held the lock at that point.
@@ -87,7 +87,8 @@ enum SearchPass {
 }
 
 /// Searches for a linearization of the operations, visiting at most `states_max` states.
-pub(super) fn search(intervals: &[TimedOperation], states_max: usize) -> SearchResult {
+#[must_use]
+pub fn search(intervals: &[TimedOperation], states_max: usize) -> SearchResult {
     let mut search = Search::new(intervals);
     let mut furthest = (usize::MAX, 0, Vec::new());
     search.linearize_observations();

@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer};
-use leasehold_state_machine::RequestId;
 
 use super::wire_recorder::{failure_response, mode_from_proto, qualified_lock_name};
 use crate::clock::Moment;
-use crate::history::{Acquire, Call, Record, Response};
+use crate::history::{Acquire, Call, Record, RequestId, Response};
 
 /// The error reason returned by a node that is shutting down.
 const REASON_STOPPING: &str = "STOPPING";

@@ -6,12 +6,8 @@
 
 mod history;
 mod leases;
-mod model;
-#[cfg(test)]
-mod oracle_tests;
-mod search;
-#[cfg(test)]
-mod tests;
+pub mod model;
+pub mod search;
 
 use std::collections::BTreeMap;
 

@@ -1,15 +1,14 @@
 //! The sequential specification of a single lock, with no notion of time.
 
-use leasehold_reference::are_compatible;
-use leasehold_state_machine::Mode;
+use crate::history::{Mode, are_compatible};
 
 /// The index of a token among the observed tokens of its lock, in ascending order.
-pub(super) type TokenIndex = u32;
+pub type TokenIndex = u32;
 /// A small integer that identifies a lease or session within one lock's history.
-pub(super) type LeaseKey = u32;
+pub type LeaseKey = u32;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Operation {
+pub enum Operation {
     /// The lock was granted. A conversion replaces an earlier grant.
     Grant {
         token: TokenIndex,
@@ -93,7 +92,7 @@ pub(super) struct Holder {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub(super) struct LockModel {
+pub struct LockModel {
     /// Sorted by token.
     holders: Vec<Holder>,
     /// The token of the next grant. Tokens are granted in order.
@@ -102,7 +101,8 @@ pub(super) struct LockModel {
 
 impl LockModel {
     /// Returns the state after `operation`, or `None` if the operation is not possible in this state.
-    pub(super) fn apply(&self, operation: &Operation) -> Option<Self> {
+    #[must_use]
+    pub fn apply(&self, operation: &Operation) -> Option<Self> {
         match operation {
             Operation::Grant { token, mode, lease, replaces } => {
                 if *token != self.next_token || replaces.is_some_and(|replaced| !self.is_held_by(replaced)) {

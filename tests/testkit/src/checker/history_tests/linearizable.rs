@@ -1,10 +1,8 @@
 //! Pairs of linearizable and deliberately non-linearizable histories of one lock.
 
-use leasehold_state_machine::Mode;
-
 use super::super::fixture::{Fixture, default_acquire, lease_id_string, request_id};
-use super::Linearizable;
-use crate::history::{Acquire, Call, Release, Renew, Response};
+use crate::checker::Invariant::Linearizable;
+use crate::history::{Acquire, Call, Mode, Release, Renew, Response};
 
 const EXCLUSIVE: Mode = Mode::Exclusive;
 const SHARED: Mode = Mode::Shared;

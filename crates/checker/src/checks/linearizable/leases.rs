@@ -2,11 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_state_machine::RequestId;
-
 use super::super::facts::{Facts, LeaseHistory};
 use crate::clock::Moment;
-use crate::history::{Call, Record, Response};
+use crate::history::{Call, Record, RequestId, Response};
 
 /// The client history of one lease or session, summarized.
 #[derive(Default)]

@@ -15,12 +15,12 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use leasehold_client::{CancellationToken, Client, ClientOptions};
 use leasehold_proto::v1;
 use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
-use crate::cluster::{CLUSTER_TIMEOUT, eventually};
 use crate::history::{History, RecordSink, Recorder};
 use worker::Worker;
 
@@ -166,6 +166,8 @@ pub async fn run_worker(
 
 /// How long a stopped client may take to finish its pending releases and cancels.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(5);
+const GRANTS_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Workload {
     /// Connects the clients and starts their workers.
@@ -203,8 +205,14 @@ impl Workload {
     /// Waits for `more` additional grants, which shows that the cluster is available.
     pub async fn wait_for_grants(&self, more: u64) -> Result<()> {
         let target = self.grant_count() + more;
-        let condition = format!("{more} more grants");
-        eventually(CLUSTER_TIMEOUT, &condition, || async { (self.grant_count() >= target).then_some(()) }).await
+        let reached = async {
+            while self.grant_count() < target {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        timeout(GRANTS_TIMEOUT, reached)
+            .await
+            .with_context(|| format!("not within {GRANTS_TIMEOUT:?}: {more} more grants"))
     }
 
     /// Returns the kinds of calls and outcomes that have not occurred yet.

@@ -5,13 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_reference::is_compatible;
-use leasehold_state_machine::Mode;
-
 use super::facts::Facts;
 use super::report::{Invariant::C17, Report};
 use crate::clock::Moment;
-use crate::history::{Call, Response};
+use crate::history::{Call, Mode, Response, is_compatible};
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     // The modes of each lock's earlier grants, by the end of their minimum hold and their token.
@@ -44,44 +41,5 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         if let Some(end) = facts.tokens[&token].earliest_min_hold_end() {
             locks.entry(lock).or_default().insert((end, token), acquire.mode);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::fixture::{Fixture, default_acquire};
-    use super::super::report::Invariant::{C3, Linearizable};
-    use super::*;
-
-    fn grant_with_echo(echoed_ms: u64) -> Fixture {
-        let fixture = Fixture::default().with_custom_grant("a", 1, 0, 10, |acquire| acquire.min_hold_ms = 500);
-        fixture.replace_last_slot_and_min_hold(None, echoed_ms)
-    }
-
-    fn reserved_lock() -> Fixture {
-        grant_with_echo(500).with_release("a", 1, 20, 30)
-    }
-
-    #[test]
-    fn grant_within_minimum_hold_is_detected() {
-        reserved_lock().with_grant("a", 2, 40, 500).assert_holds(C17);
-        reserved_lock().with_grant("a", 2, 40, 499).assert_violated(C17, &["token 2", "token 1 until 0.5"]);
-    }
-
-    #[test]
-    fn force_release_overrides_minimum_hold() {
-        grant_with_echo(500).with_force_release("a", 1, 20, 30).with_grant("a", 2, 40, 50).assert_holds(C17);
-    }
-
-    #[test]
-    fn missing_echo_is_detected() {
-        grant_with_echo(0).assert_violated(C17, &["500 ms, but got 0 ms"]);
-    }
-
-    #[test]
-    fn reservation_justifies_denial() {
-        let denied = reserved_lock().with_call("a", 40, Some(50), Call::Acquire(default_acquire(2)), Response::Held);
-        denied.assert_holds(C3);
-        denied.assert_holds(Linearizable);
     }
 }

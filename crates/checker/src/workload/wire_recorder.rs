@@ -7,12 +7,11 @@ use std::sync::{Arc, Mutex, PoisonError};
 use leasehold_client::Observer;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
-use leasehold_state_machine::{Mode, RequestId};
 use tonic::Code;
 
 use super::acquires::{self, SentAcquire};
 use crate::clock::Moment;
-use crate::history::{Acquire, Call, ObservedHolder, OpenSession, Record, Release, Renew, Response};
+use crate::history::{Acquire, Call, Mode, ObservedHolder, OpenSession, Record, Release, Renew, RequestId, Response};
 
 /// Records every operation of one client at the wire level, including retries, renewals and other background requests.
 #[derive(Debug)]

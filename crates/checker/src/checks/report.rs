@@ -5,7 +5,6 @@ use std::fmt;
 
 /// The invariants in docs/correctness.md that the checker can verify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-#[expect(missing_docs, reason = "`Display` describes each variant")]
 pub enum Invariant {
     C1,
     C2,
@@ -93,7 +92,7 @@ struct CheckCounts {
 
 impl Report {
     /// Records one check of an invariant. If `holds` is false, calls `describe` for the violation's message.
-    pub(super) fn check(&mut self, invariant: Invariant, holds: bool, describe: impl FnOnce() -> String) {
+    pub fn check(&mut self, invariant: Invariant, holds: bool, describe: impl FnOnce() -> String) {
         let count = self.counts.entry(invariant).or_default();
         count.checked += 1;
         if !holds {
@@ -105,7 +104,7 @@ impl Report {
     }
 
     /// Records one check of an invariant, which holds if no counterexample was `found`.
-    pub(super) fn check_no_counterexample<T>(
+    pub fn check_no_counterexample<T>(
         &mut self,
         invariant: Invariant,
         found: Option<T>,
@@ -114,12 +113,12 @@ impl Report {
         self.check(invariant, found.is_none(), || found.map(describe).unwrap_or_default());
     }
 
-    pub(super) fn record_passed(&mut self, invariant: Invariant, checks: usize) {
+    pub fn record_passed(&mut self, invariant: Invariant, checks: usize) {
         self.counts.entry(invariant).or_default().checked += checks;
     }
 
     /// Counts a situation that a run must reach for a check to be meaningful.
-    pub(super) fn record_case(&mut self, case: &'static str) {
+    pub fn record_case(&mut self, case: &'static str) {
         *self.cases.entry(case).or_default() += 1;
     }
 
@@ -129,7 +128,7 @@ impl Report {
     }
 
     /// Counts checks that could not be performed.
-    pub(super) fn record_skipped(&mut self, invariant: Invariant, checks: usize) {
+    pub fn record_skipped(&mut self, invariant: Invariant, checks: usize) {
         self.counts.entry(invariant).or_default().skipped += checks;
     }
 

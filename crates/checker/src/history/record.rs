@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use leasehold_state_machine::{Attempt, Mode, RequestId};
 use serde::{Deserialize, Serialize};
 
+use super::{Attempt, Mode, RequestId};
 use crate::clock::Moment;
 
 /// One call on one lock, as seen by the client. A multi-lock acquire or release produces one record per lock. A record
@@ -50,7 +50,8 @@ impl Record {
     }
 
     /// Returns the request id if this is a successful acquire that has one.
-    pub(crate) fn granted_request(&self) -> Option<RequestId> {
+    #[must_use]
+    pub fn granted_request(&self) -> Option<RequestId> {
         self.as_grant()?.0.request
     }
 
@@ -187,7 +188,6 @@ pub struct Acquire {
 }
 
 /// A try-lock of one exclusive lock with its own 1,000 ms lease.
-#[cfg(test)]
 impl Default for Acquire {
     fn default() -> Self {
         Self {
@@ -301,10 +301,10 @@ pub enum Response {
     },
 }
 
-#[cfg(test)]
 impl Response {
     /// Returns a grant without a slot or a minimum hold. It needs confirmation if `left_ms` is 0.
-    pub(crate) fn granted(token: u64, lease: Arc<str>, left_ms: u64) -> Self {
+    #[must_use]
+    pub fn granted(token: u64, lease: Arc<str>, left_ms: u64) -> Self {
         Self::Granted { token, lease, left_ms, needs_confirmation: left_ms == 0, slot: None, min_hold_ms: 0 }
     }
 }

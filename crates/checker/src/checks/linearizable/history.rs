@@ -10,16 +10,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_reference::are_compatible;
-use leasehold_state_machine::Mode;
-
 use super::super::facts::{Facts, TokenHistory};
 use super::super::intervals::BusyIntervals;
 use super::leases::LeaseIndex;
 use super::model::{LeaseKey, Operation, TokenIndex};
 use super::search::TimedOperation;
 use crate::clock::Moment;
-use crate::history::{Acquire, Call, Record, Response};
+use crate::history::{Acquire, Call, Mode, Record, Response, are_compatible};
 
 /// The operations on one lock.
 #[derive(Debug, Default)]

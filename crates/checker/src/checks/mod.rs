@@ -1,0 +1,43 @@
+//! The invariants of docs/correctness.md that a client history can show, each in its own file.
+//!
+//! Their tests are in tests/testkit/src/checker/history_tests, where they also run with node logs.
+
+mod c02_tokens;
+mod c03_denials;
+mod c03_grants;
+mod c04_early_grants;
+mod c12_reads;
+mod c17_min_hold;
+mod c18_slots;
+mod facts;
+mod intervals;
+pub mod linearizable;
+mod log_evidence;
+pub mod report;
+
+pub use facts::{Facts, LeaseHistory, TokenHistory};
+pub use log_evidence::{GrantEvidence, LogEvidence};
+pub use report::{Invariant, Report, Violation};
+
+use crate::clock::Moment;
+
+/// A grant to a client whose calls are not in the history. It justifies denials while it lasts.
+#[derive(Debug, Clone)]
+pub struct UnrecordedGrant {
+    /// The lock, as `namespace/name`.
+    pub lock: String,
+    pub from: Moment,
+    pub until: Moment,
+}
+
+/// Runs every check, and adds the results to `report`.
+pub fn check(facts: &Facts<'_>, report: &mut Report) {
+    c02_tokens::check(facts, report);
+    c03_grants::check(facts, report);
+    c03_denials::check(facts, report);
+    c04_early_grants::check(facts, report);
+    c12_reads::check(facts, report);
+    c17_min_hold::check(facts, report);
+    c18_slots::check(facts, report);
+    linearizable::check(facts, report);
+}
