@@ -81,8 +81,9 @@ pub struct LeaseHistory<'a> {
 fn guaranteed_ttl_ms(record: &Record) -> Option<u64> {
     match (&record.call, &record.response) {
         // A grant cannot precede its request, so the full TTL counts from the send even if the response reports less.
-        // `Lock` reports more, because it includes the wait.
-        (Call::Acquire(acquire), Response::Granted { left_ms, .. }) => Some(acquire.ttl_ms.max(*left_ms)),
+        (Call::Acquire(acquire), Response::Granted { left_ms, .. }) => {
+            Some(if acquire.validity_includes_wait { acquire.ttl_ms.max(*left_ms) } else { acquire.ttl_ms })
+        }
         // A retry finds the session already open and does not extend it.
         (Call::OpenSession(open), Response::Opened { left_ms }) => Some(open.ttl_ms.min(*left_ms)),
         (Call::Renew(renew), Response::Renewed { left_ms }) => Some(renew.ttl_ms.max(*left_ms)),

@@ -185,6 +185,9 @@ pub struct Acquire {
     pub min_hold_ms: u64,
     /// Number of locks in the request.
     pub lock_count: u32,
+    /// Whether this is a `Lock` call of `MutexService`, whose validity covers the wait as well as the TTL.
+    #[serde(default)]
+    pub validity_includes_wait: bool,
 }
 
 /// A try-lock of one exclusive lock with its own 1,000 ms lease.
@@ -201,6 +204,7 @@ impl Default for Acquire {
             lock_delay_ms: 0,
             min_hold_ms: 0,
             lock_count: 1,
+            validity_includes_wait: false,
         }
     }
 }

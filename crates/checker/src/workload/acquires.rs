@@ -82,6 +82,7 @@ fn to_acquire_call(sends: &[SentAcquire<'_>], request: &v1::AcquireRequest, lock
         lock_delay_ms: request.lock_delay_ms,
         min_hold_ms: request.min_hold_ms,
         lock_count: u32::try_from(request.locks.len()).unwrap_or(u32::MAX),
+        validity_includes_wait: false,
     }
 }
 

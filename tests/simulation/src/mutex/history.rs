@@ -54,6 +54,7 @@ fn convert(round: &Round, call: &MutexCall, grant: Option<LoggedGrant>) -> Optio
         lock_delay_ms: 0,
         min_hold_ms: 0,
         lock_count: 1,
+        validity_includes_wait: true,
     };
     // Like a denied try-lock, a wait that ends as busy needs a moment at which the lock was unavailable.
     if (call.method, call.reply()) == (Method::Lock, Some(&Reply::Busy)) {

@@ -34,6 +34,18 @@ fn grant_before_ttl_elapses_is_detected() {
 }
 
 #[test]
+fn only_lock_call_is_guaranteed_for_longer_than_its_ttl() {
+    let reports_1500_ms = |validity_includes_wait| {
+        let acquire = Call::Acquire(Acquire { wait_ms: Some(900), validity_includes_wait, ..default_acquire(1) });
+        Fixture::default().with_call("a", 0, Some(510), acquire, Response::granted(1, "1".into(), 1_500))
+    };
+    reports_1500_ms(false).with_grant("a", 2, 900, 1_000).assert_holds(C4);
+    reports_1500_ms(false).with_grant("a", 2, 900, 999).assert_violated(C4, &["promised until 1.000000 s"]);
+    reports_1500_ms(true).with_grant("a", 2, 900, 1_500).assert_holds(C4);
+    reports_1500_ms(true).with_grant("a", 2, 900, 1_499).assert_violated(C4, &["promised until 1.500000 s"]);
+}
+
+#[test]
 fn renewal_ttl_counts_from_send_time() {
     let fixture =
         Fixture::default().with_grant("a", 1, 0, 10).with_renewal("a", 1, 900, 950).with_grant("a", 2, 1_000, 1_800);
