@@ -20,7 +20,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             let describe =
                 |record: &&Record| format!("worker {} on {} at {}", record.worker, record.lock, record.sent_at());
             let recipients: Vec<String> = acquires.iter().map(describe).collect();
-            format!("token {token} was given out twice: to {}", recipients.join(", and to "))
+            let message = format!("token {token} was given out twice: to {}", recipients.join(", and to "));
+            (message, acquires.clone())
         });
     }
     check_order(facts, report);
@@ -45,9 +46,10 @@ fn check_order(facts: &Facts<'_>, report: &mut Report) {
         let requested_at = request.and_then(|request| first_sends.get(&request).copied()).unwrap_or(record.invoked_at);
         let violation = earliest.filter(|(responded_at, _)| *responded_at < requested_at);
         report.check_no_counterexample(C2, violation, |(responded_at, greater)| {
-            format!(
+            let message = format!(
                 "token {greater} was granted at {responded_at}, but the smaller token {token} was requested only at {requested_at}"
-            )
+            );
+(message, facts.tokens[&greater].first_acquire().into_iter().chain([record]).collect::<Vec<_>>())
         });
         let responded_at = record.completed_at.map(|responded_at| (responded_at, token));
         earliest = earliest.into_iter().chain(responded_at).min();

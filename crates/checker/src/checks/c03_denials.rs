@@ -25,7 +25,9 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         }
         let held = busy.get(&**lock).is_some_and(|intervals| intervals.overlaps(*invoked_at, *completed_at));
         report.check(C3, held, || {
-            format!("{lock}: a try-lock from {invoked_at} to {completed_at} was denied, but the lock was free")
+            let message =
+                format!("{lock}: a try-lock from {invoked_at} to {completed_at} was denied, but the lock was free");
+            (message, [facts.outline_of_grant_before(record.lock.as_ref(), *invoked_at), vec![record]].concat())
         });
     }
 }

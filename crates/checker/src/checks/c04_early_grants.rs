@@ -34,9 +34,9 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let Some((record, grant)) = observed_grant(*token, token_history) else { continue };
         let lock_guarantees = guarantees.entry(&record.lock).or_default();
         if !is_downgrade(grant.acquire) {
-            lock_guarantees.check(&record.lock, grant, report);
+            lock_guarantees.check(facts, record, grant, report);
         }
-        if let Some(guarantee) = guarantee_of(facts, record, grant, token_history) {
+        if let Some(guarantee) = guarantee_of(facts, grant, token_history) {
             lock_guarantees.add(guarantee);
         }
     }
@@ -73,14 +73,16 @@ impl<'a> LockGuarantees<'a> {
         }
     }
 
-    fn check(&self, lock: &str, next: ObservedGrant<'_>, report: &mut Report) {
+    fn check(&self, facts: &Facts<'_>, record: &Record, next: ObservedGrant<'_>, report: &mut Report) {
+        let lock = &*record.lock;
         let others = self.latest_by_mode.values().filter(|guarantee| {
             // A conversion does not conflict with the grant it replaces: the new grant inherits that guarantee.
             !are_compatible(guarantee.mode, next.acquire.mode) && next.acquire.replaces != Some(guarantee.token)
         });
         if let Some(guarantee) = others.max_by_key(|guarantee| guarantee.expires_at) {
             report.check(C4, next.latest_grant_time >= guarantee.expires_at, || {
-                describe_early_grant(lock, next, guarantee)
+                let calls = [facts.outline_of_grant(guarantee.token), vec![record]].concat();
+                (describe_early_grant(lock, next, guarantee), calls)
             });
         }
         let Mode::Permits { permits, limit } = next.acquire.mode else { return };
@@ -88,13 +90,16 @@ impl<'a> LockGuarantees<'a> {
         let held = self.permit_guarantees.range((next.latest_grant_time, u64::MAX)..).map(|(_, guarantee)| guarantee);
         let taken = held.clone().map(|guarantee| permits_of(guarantee.mode)).sum::<u64>() + u64::from(permits);
         report.check(C4, taken <= limit.into(), || {
+            let calls = held.clone().flat_map(|guarantee| facts.outline_of_grant(guarantee.token)).chain([record]);
+            let calls: Vec<_> = calls.collect();
             let tokens: Vec<String> = held.map(|guarantee| guarantee.token.to_string()).collect();
-            format!(
+            let message = format!(
                 "{lock}: {taken} of {limit} permits are held when token {} is granted by {}: those of tokens {}",
                 next.token,
                 next.latest_grant_time,
                 tokens.join(", ")
-            )
+            );
+            (message, calls)
         });
     }
 }
@@ -126,12 +131,10 @@ fn describe_early_grant(lock: &str, next: ObservedGrant<'_>, guarantee: &LeaseGu
 /// its lease ran out, or if the guarantee is unknown.
 fn guarantee_of<'a>(
     facts: &Facts<'a>,
-    record: &'a Record,
     grant: ObservedGrant<'a>,
     token_history: &TokenHistory<'a>,
 ) -> Option<LeaseGuarantee<'a>> {
-    let (.., lease) = record.as_grant()?;
-    let (until, source) = facts.leases.get(lease)?.guaranteed_until?;
+    let (until, source) = facts.guarantee_of_grant(token_history)?;
     let ended_by_command = facts.log.may_have_ended_by_command(grant.token);
     if ended_by_command && facts.calls_ending_grant(token_history).any(|record| record.invoked_at <= until) {
         return None;
@@ -166,10 +169,11 @@ fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
             });
             report.check_no_counterexample(C4, later.min_by_key(|later| later.latest_grant_time), |later| {
                 let (other, granted) = (later.token, later.latest_grant_time);
-                format!(
+                let message = format!(
                     "{}: worker {} was sure to hold it under token {token} at {}, token {other} was granted by {granted}",
                     assumption.lock, assumption.worker, assumption.invoked_at
-                )
+                );
+(message, [facts.outline_of_grant(*token), facts.outline_of_grant(other), vec![*assumption]].concat())
             });
         }
         let Some((record, grant)) = own.filter(|(record, _)| record.completed_at.is_some()) else { continue };

@@ -12,6 +12,8 @@ use crate::history::{Call, Mode, ObservedHolder, Record, Response, are_compatibl
 struct CompletedWrites<'a> {
     /// Highest log index reflected in a completed call on any lock.
     highest_index: u64,
+    /// The call that reflected `highest_index`.
+    highest_index_call: Option<&'a Record>,
     /// Highest token of a completed grant, per lock and mode.
     highest_tokens: BTreeMap<&'a str, BTreeMap<Mode, u64>>,
     /// Tokens that were ended by a completed release or conversion.
@@ -31,7 +33,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             completed.add(facts, write);
         }
         if let Response::Read { revision, holders } = &read.response {
-            completed.check(report, read, *revision, holders);
+            completed.check(facts, report, read, *revision, holders);
         }
     }
 }
@@ -52,27 +54,33 @@ impl<'a> CompletedWrites<'a> {
             (Call::Get, Response::Read { revision, .. }) => Some(*revision),
             _ => None,
         };
-        self.highest_index = self.highest_index.max(index.unwrap_or(0));
+        if let Some(index) = index.filter(|index| *index > self.highest_index) {
+            (self.highest_index, self.highest_index_call) = (index, Some(write));
+        }
     }
 
-    fn check(&self, report: &mut Report, read: &Record, revision: u64, holders: &[ObservedHolder]) {
+    fn check(&self, facts: &Facts<'_>, report: &mut Report, read: &Record, revision: u64, holders: &[ObservedHolder]) {
         let (lock, sent, index) = (&*read.lock, read.invoked_at, self.highest_index);
         report.check(C12, revision >= index, || {
-            format!(
+            let message = format!(
                 "{lock}: the read sent at {sent} is of revision {revision}, but index {index} had been acknowledged before"
-            )
+            );
+(message, self.highest_index_call.into_iter().chain([read]).collect::<Vec<_>>())
         });
         for ObservedHolder { token, mode, .. } in holders {
             let granted = self.highest_tokens.get(lock).into_iter().flatten();
             let others = granted.filter(|(other, _)| !are_compatible(**other, *mode));
             let newest = others.map(|(_, newest)| *newest).max().unwrap_or(0);
             report.check(C12, *token >= newest, || {
-                format!(
+                let message = format!(
                     "{lock}: the read sent at {sent} shows token {token}, but token {newest} had been granted before"
-                )
+                );
+                (message, [facts.outline_of_grant(*token), facts.outline_of_grant(newest), vec![read]].concat())
             });
             report.check(C12, !self.ended_tokens.contains(token), || {
-                format!("{lock}: the read sent at {sent} shows token {token}, which had been released before")
+                let message =
+                    format!("{lock}: the read sent at {sent} shows token {token}, which had been released before");
+                (message, [facts.outline_of_grant(*token), vec![read]].concat())
             });
         }
     }

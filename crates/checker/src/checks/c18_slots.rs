@@ -20,7 +20,8 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let lock = &*record.lock;
         let Some(slot) = slot else { continue };
         report.check(C18, matches!(acquire.mode, Mode::Permits { permits: 1, limit } if slot < limit), || {
-            format!("{lock}: slot {slot} of token {token} is invalid for {:?}", acquire.mode)
+            let message = format!("{lock}: slot {slot} of token {token} is invalid for {:?}", acquire.mode);
+            (message, vec![record])
         });
         for (_, (_, other)) in slots.range((lock, 0)..(lock, slot)).filter(|(_, (until, _))| granted_by < *until) {
             let is_reserved = facts.tokens[other].was_released_before(record.sent_at());
@@ -30,7 +31,10 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         if let Some((until, other)) = previous {
             report.record_case("slot-reused");
             report.check(C18, granted_by >= until, || {
-                format!("{lock}: token {token} got slot {slot} by {granted_by}, but token {other} had it until {until}")
+                let message = format!(
+                    "{lock}: token {token} got slot {slot} by {granted_by}, but token {other} had it until {until}"
+                );
+                (message, [facts.outline_of_grant(other), vec![record]].concat())
             });
         }
         if let Some(latest) = previous.max(occupied_until(&facts.tokens[&token]).map(|until| (until, token))) {

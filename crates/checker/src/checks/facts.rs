@@ -104,6 +104,28 @@ impl<'a> Facts<'a> {
         self.tokens.iter().filter_map(|(token, history)| Some((*token, history.first_acquire()?)))
     }
 
+    /// Returns the calls that outline a grant: its acquire, the call that extended its lease furthest, and the first
+    /// call that may have ended it.
+    pub(super) fn outline_of_grant(&self, token: u64) -> Vec<&'a Record> {
+        let Some(history) = self.tokens.get(&token) else { return Vec::new() };
+        let extension = self.guarantee_of_grant(history).map(|(_, call)| call);
+        let ends = self.calls_ending_grant(history).filter(|call| !matches!(call.response, Response::Failed { .. }));
+        [history.first_acquire(), extension, ends.min_by_key(|call| call.invoked_at)].into_iter().flatten().collect()
+    }
+
+    /// Returns the outline of the last grant of a lock that a client received before `moment`.
+    pub(super) fn outline_of_grant_before(&self, lock: &str, moment: Moment) -> Vec<&'a Record> {
+        let is_earlier = |call: &Record| &*call.lock == lock && call.completed_at.is_some_and(|at| at < moment);
+        let last = self.acquires().rfind(|(_, call)| is_earlier(call));
+        last.map(|(token, _)| self.outline_of_grant(token)).unwrap_or_default()
+    }
+
+    /// Returns the latest time until which a grant's lease was guaranteed, and the call that established it.
+    pub(super) fn guarantee_of_grant(&self, history: &TokenHistory<'a>) -> Option<(Moment, &'a Record)> {
+        let (.., lease) = history.first_acquire()?.as_grant()?;
+        self.leases.get(lease)?.guaranteed_until
+    }
+
     /// Returns when each request's cancel completed. The request's wait or grant had definitely ended by then.
     pub(super) fn cancel_times(&self) -> BTreeMap<RequestId, Moment> {
         let cancel_time = |record: &Record| match (&record.call, &record.response) {

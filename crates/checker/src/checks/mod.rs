@@ -10,12 +10,14 @@ mod c12_reads;
 mod c17_min_hold;
 mod c18_slots;
 mod facts;
+mod held_lock;
 mod intervals;
 pub mod linearizable;
 mod log_evidence;
 pub mod report;
 
 pub use facts::{Facts, LeaseHistory, TokenHistory};
+pub use held_lock::check as check_held_lock;
 pub use log_evidence::{GrantEvidence, LogEvidence};
 pub use report::{Invariant, Report, Violation};
 

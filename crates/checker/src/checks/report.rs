@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::history::Record;
+
 /// The invariants in docs/correctness.md that the checker can verify.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
@@ -24,6 +26,7 @@ pub enum Invariant {
     C17,
     C18,
     Linearizable,
+    HeldLock,
 }
 
 impl Invariant {
@@ -47,6 +50,7 @@ impl Invariant {
             Self::C17 => "no conflicting grant is made during a minimum hold",
             Self::C18 => "a slot has one holder",
             Self::Linearizable => "each lock has one order of all that was done to it",
+            Self::HeldLock => "a lock that was held throughout still has its token",
         }
     }
 }
@@ -64,6 +68,28 @@ pub struct Violation {
     pub invariant: Invariant,
     /// A description that includes the relevant tokens, indexes and times.
     pub message: String,
+    /// The few calls that show the violation, in the order in which they began. Empty if only a log shows it.
+    pub calls: Vec<Record>,
+}
+
+/// The description of a violation: a message, or a message and the calls that show the violation.
+pub struct Finding {
+    message: String,
+    calls: Vec<Record>,
+}
+
+impl From<String> for Finding {
+    fn from(message: String) -> Self {
+        Self { message, calls: Vec::new() }
+    }
+}
+
+impl From<(String, Vec<&Record>)> for Finding {
+    fn from((message, mut calls): (String, Vec<&Record>)) -> Self {
+        calls.sort_by_key(|call| (call.invoked_at, std::ptr::from_ref(*call)));
+        calls.dedup();
+        Self { message, calls: calls.into_iter().cloned().collect() }
+    }
 }
 
 impl fmt::Display for Violation {
@@ -81,6 +107,8 @@ pub struct Report {
     violations: Vec<Violation>,
     counts: BTreeMap<Invariant, CheckCounts>,
     cases: BTreeMap<&'static str, u64>,
+    pub(super) decided_lock_count: usize,
+    pub(super) undecided_locks: Vec<String>,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -92,25 +120,29 @@ struct CheckCounts {
 
 impl Report {
     /// Records one check of an invariant. If `holds` is false, calls `describe` for the violation's message.
-    pub fn check(&mut self, invariant: Invariant, holds: bool, describe: impl FnOnce() -> String) {
+    pub fn check<F: Into<Finding>>(&mut self, invariant: Invariant, holds: bool, describe: impl FnOnce() -> F) {
         let count = self.counts.entry(invariant).or_default();
         count.checked += 1;
         if !holds {
             count.violated += 1;
             if count.violated <= LISTED_VIOLATIONS_MAX {
-                self.violations.push(Violation { invariant, message: describe() });
+                let Finding { message, calls } = describe().into();
+                self.violations.push(Violation { invariant, message, calls });
             }
         }
     }
 
     /// Records one check of an invariant, which holds if no counterexample was `found`.
-    pub fn check_no_counterexample<T>(
+    pub fn check_no_counterexample<T, F: Into<Finding>>(
         &mut self,
         invariant: Invariant,
         found: Option<T>,
-        describe: impl FnOnce(T) -> String,
+        describe: impl FnOnce(T) -> F,
     ) {
-        self.check(invariant, found.is_none(), || found.map(describe).unwrap_or_default());
+        match found {
+            Some(found) => self.check(invariant, false, || describe(found)),
+            None => self.record_passed(invariant, 1),
+        }
     }
 
     pub fn record_passed(&mut self, invariant: Invariant, checks: usize) {
@@ -123,6 +155,7 @@ impl Report {
     }
 
     /// Returns how often the run reached each of the situations that the checks depend on.
+    #[must_use]
     pub fn cases(&self) -> &BTreeMap<&'static str, u64> {
         &self.cases
     }
@@ -148,6 +181,24 @@ impl Report {
     #[must_use]
     pub fn checked_count(&self, invariant: Invariant) -> usize {
         self.counts.get(&invariant).map_or(0, |count| count.checked)
+    }
+
+    /// Returns the number of checks of an invariant that found a violation.
+    #[must_use]
+    pub fn violated_count(&self, invariant: Invariant) -> usize {
+        self.counts.get(&invariant).map_or(0, |count| count.violated)
+    }
+
+    /// Returns the number of locks for which the search for a linearization came to a result.
+    #[must_use]
+    pub fn decided_lock_count(&self) -> usize {
+        self.decided_lock_count
+    }
+
+    /// Returns the locks for which that search was cut short. They do not count as violations.
+    #[must_use]
+    pub fn undecided_locks(&self) -> &[String] {
+        &self.undecided_locks
     }
 
     /// Returns whether no violation was found.

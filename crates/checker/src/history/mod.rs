@@ -16,6 +16,8 @@ use std::io::{self, BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
+use crate::clock::Moment;
+
 /// Everything recorded in one run.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
@@ -44,6 +46,17 @@ impl History {
         counts
     }
 
+    /// Changes all times to count from `start`, which must not be later than any of them.
+    pub fn count_time_from(&mut self, start: Moment) {
+        let calls = self.records.iter_mut().flat_map(|record| {
+            [Some(&mut record.invoked_at), record.first_sent_at.as_mut(), record.completed_at.as_mut()]
+        });
+        let faults = self.faults.iter_mut().flat_map(|fault| [Some(&mut fault.begin), fault.end.as_mut()]);
+        for moment in calls.chain(faults).flatten() {
+            moment.0 -= start.0;
+        }
+    }
+
     /// Writes the history as one JSON object per line.
     pub fn write(&self, mut writer: impl Write) -> io::Result<()> {
         let records = self.records.iter().cloned().map(HistoryLine::Record);
@@ -70,7 +83,6 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::clock::Moment;
 
     #[test]
     fn history_round_trips_through_json_lines() {

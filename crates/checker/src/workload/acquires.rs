@@ -236,9 +236,13 @@ mod tests {
     }
 
     #[test]
-    fn stopping_error_leaves_outcome_unknown() {
-        let stopping = error_response(tonic::Code::Unavailable, REASON_STOPPING);
-        assert_eq!(combined_outcome(&[(1, Some((15, stopping)))]), (None, Response::Unknown));
+    fn error_that_may_leave_an_effect_leaves_outcome_unknown() {
+        let unavailable =
+            [REASON_STOPPING, "WAIT_ADRIFT", "WAIT_TOO_LONG"].map(|reason| (tonic::Code::Unavailable, reason));
+        for (code, reason) in unavailable.into_iter().chain([(tonic::Code::Internal, "INTERNAL")]) {
+            let error = error_response(code, reason);
+            assert_eq!(combined_outcome(&[(1, Some((15, error)))]), (None, Response::Unknown), "{reason}");
+        }
     }
 
     #[test]

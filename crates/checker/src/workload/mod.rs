@@ -3,10 +3,12 @@
 
 mod acquires;
 mod jobs;
+mod probes;
 mod raw_grpc;
 mod wire_recorder;
 mod worker;
 
+pub use probes::Probes;
 pub use raw_grpc::ConnectionPool;
 pub use raw_grpc::run_raw_grpc_client;
 pub use wire_recorder::WireRecorder;
@@ -57,6 +59,8 @@ pub struct WorkloadOptions {
     pub lock_count: u32,
     /// The names of those locks are this prefix and a number.
     pub lock_prefix: &'static str,
+    /// Precedes the name of every lock, to keep the run apart from other users of the cluster.
+    pub scope: String,
     /// Minimum and maximum TTL to request, in ms.
     pub ttl_range_ms: (u64, u64),
     /// TTL of the clients' sessions.
@@ -88,6 +92,7 @@ impl WorkloadOptions {
             client_count: 8,
             lock_count: 4,
             lock_prefix: "lock-",
+            scope: String::new(),
             ttl_range_ms: (1_000, 2_000),
             session_ttl: Duration::from_millis(1_500),
             pinned_client_per_endpoint: false,
@@ -101,7 +106,11 @@ impl WorkloadOptions {
     }
 
     fn lock_name(&self, number: u32) -> String {
-        format!("{}{number}", self.lock_prefix)
+        format!("{}{}{number}", self.scope, self.lock_prefix)
+    }
+
+    fn scoped(&self, name: &str) -> String {
+        format!("{}{name}", self.scope)
     }
 }
 
@@ -172,12 +181,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 impl Workload {
     /// Connects the clients and starts their workers.
     pub async fn start(endpoints: &[String], options: &WorkloadOptions, recorder: &Recorder) -> Result<Self> {
+        Self::start_with(&ClientOptions::new(endpoints.iter().cloned()), options, recorder).await
+    }
+
+    /// Like [`Self::start`], with the endpoints and the dialer of `base`.
+    pub async fn start_with(base: &ClientOptions, options: &WorkloadOptions, recorder: &Recorder) -> Result<Self> {
+        let endpoints = base.endpoints.as_slice();
         let mut workload = Self { recorder: recorder.clone(), ..Self::default() };
         let pinned = endpoints.chunks(1).filter(|_| options.pinned_client_per_endpoint);
         let unpinned = (0..options.client_count).map(|_| endpoints);
         for (number, endpoints) in (0..).zip(unpinned.chain(pinned)) {
             let wire = Arc::new(WireRecorder::new(number));
-            let mut client_options = spread_over_nodes(ClientOptions::new(endpoints.iter().cloned()), number);
+            let mut client_options =
+                spread_over_nodes(ClientOptions { endpoints: endpoints.to_vec(), ..base.clone() }, number);
             client_options.owner = format!("worker-{number}");
             client_options.session_ttl = options.session_ttl;
             client_options.observer = Some(wire.clone());

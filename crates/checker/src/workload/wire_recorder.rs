@@ -256,9 +256,9 @@ pub(super) fn mode_from_proto(mode: v1::Mode, permits: u32, limit: u32) -> Mode 
 pub(super) fn failure_response(answer: &Answer) -> Response {
     let Answer::Error(error) = answer else { return Response::Failed { error: format!("{answer:?}").into() } };
     match Code::from(error.code) {
-        Code::Unknown | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => Response::Unknown,
+        Code::Unknown | Code::Internal | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => Response::Unknown,
         // The request stays queued, and may still be granted.
-        _ if error.reason == "WAIT_ADRIFT" => Response::Unknown,
+        _ if ["WAIT_ADRIFT", "WAIT_TOO_LONG"].contains(&error.reason.as_str()) => Response::Unknown,
         _ => Response::Failed { error: format!("{}: {}", error.reason, error.message).into() },
     }
 }

@@ -158,7 +158,8 @@ impl Worker {
     }
 
     async fn acquire_permits(&mut self) -> Result<(), Error> {
-        let (pool, wait) = (format!("pool-{}", self.random.random_range(0..2)), self.random_wait());
+        let pool = self.options.scoped(&format!("pool-{}", self.random.random_range(0..2)));
+        let wait = self.random_wait();
         let permits = self.random.random_range(1..=PERMITS_PER_POOL);
         match self.client.lock(pool).permits(permits, PERMITS_PER_POOL).acquire_timeout(wait).await? {
             Some(guard) => self.hold_guard(guard, self.options.session_ttl).await,
@@ -187,6 +188,7 @@ impl Worker {
     async fn acquire_nested(&mut self) -> Result<(), Error> {
         // All workers use the same two locks, so that they conflict.
         let (first, second) = if self.random.random() { ("lock-0", "lock-1") } else { ("lock-1", "lock-0") };
+        let (first, second) = (self.options.scoped(first), self.options.scoped(second));
         let (wait, second_wait) = (self.random_wait(), self.random_wait());
         let first = self.client.lock(first).actor(&self.actor).acquire_timeout(wait).await?;
         let Some(first) = first else { return Ok(()) };

@@ -271,6 +271,17 @@ impl Fixture {
         violations.map(ToString::to_string).collect()
     }
 
+    /// Returns when each of the calls that show the first violation of an invariant began.
+    pub(super) fn witness(&self, invariant: Invariant) -> Vec<u64> {
+        let report = check(&self.input);
+        let first = report.violations().iter().find(|violation| violation.invariant == invariant).unwrap();
+        first.calls.iter().map(|call| call.invoked_at.0 / 1_000_000).collect()
+    }
+
+    pub(super) fn records(&self) -> &[Record] {
+        &self.input.history.records
+    }
+
     /// Asserts that the invariant was checked at least once and holds.
     pub(super) fn assert_holds(&self, invariant: Invariant) {
         let report = check(&self.input);

@@ -92,6 +92,7 @@ pub fn check_with_unrecorded_grants(input: &CheckerInput, unrecorded_grants: &[U
     let mut report = Report::default();
     c01_log_consistency::check(&facts, &mut report);
     checks::check(&facts, &mut report);
+    limit_undecided_locks(&mut report);
     c02_logged_tokens::check(&facts, &mut report);
     c05_timely_expiry::check(&facts, &mut report);
     c06_durability::check(&facts, &mut report);
@@ -103,4 +104,16 @@ pub fn check_with_unrecorded_grants(input: &CheckerInput, unrecorded_grants: &[U
     c15_revocation::check(&facts, &mut report);
     c18_logged_slots::check(&facts, &mut report);
     report
+}
+
+/// Fails a run in which the search for a linearization was cut short too often.
+fn limit_undecided_locks(report: &mut Report) {
+    const UNDECIDED_PERCENT_MAX: usize = 1;
+    let undecided = report.undecided_locks().to_vec();
+    let allowed = (report.decided_lock_count() + undecided.len()) * UNDECIDED_PERCENT_MAX / 100;
+    if undecided.len() > allowed {
+        report.check(Invariant::Linearizable, false, || {
+            format!("{} locks are too hard to decide, {allowed} may be: {}", undecided.len(), undecided.join(", "))
+        });
+    }
 }

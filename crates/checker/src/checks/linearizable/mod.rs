@@ -23,8 +23,8 @@ const STATES_PER_OPERATION_MAX: usize = 64;
 const STATE_BUDGET_MIN: usize = 100_000;
 /// Upper bound on the state budget for a lock. Each state takes 16 bytes plus the overhead of the hash set.
 const STATE_BUDGET_MAX: usize = 4_000_000;
-/// Maximum percentage of locks for which the search may exhaust its state budget.
-const UNDECIDED_PERCENT_MAX: usize = 1;
+/// Maximum number of grants whose calls are listed with a violation.
+const WITNESS_GRANTS_MAX: usize = 4;
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut locks: BTreeMap<&str, Vec<&Record>> = BTreeMap::new();
@@ -32,7 +32,6 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         locks.entry(&record.lock).or_default().push(record);
     }
     let leases = LeaseIndex::from_facts(facts);
-    let (mut decided, mut undecided) = (0, Vec::new());
     for (lock, records) in locks {
         let history = history::build_lock_history(facts, &leases, &records);
         report.record_skipped(Linearizable, history.skipped_denials);
@@ -40,24 +39,45 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let states_max = (intervals.len() * STATES_PER_OPERATION_MAX).clamp(STATE_BUDGET_MIN, STATE_BUDGET_MAX);
         match search::search(intervals, states_max) {
             SearchResult::Undecided => {
-                undecided.push(lock);
+                report.undecided_locks.push(lock.to_owned());
                 report.record_skipped(Linearizable, intervals.len());
                 continue;
             }
             SearchResult::Linearizable => report.record_passed(Linearizable, intervals.len()),
             SearchResult::NotLinearizable { stuck_operation, holders } => {
                 let stuck = &intervals[stuck_operation];
-                report.check(Linearizable, false, || describe_violation(lock, &history.tokens, stuck, &holders));
+                report.check(Linearizable, false, || {
+                    let involved = stuck.operation.tokens().into_iter().chain(holders.iter().copied());
+                    let tokens = involved.map(|index| history.tokens[index as usize]);
+                    (
+                        describe_violation(lock, &history.tokens, stuck, &holders),
+                        witness(facts, &records, stuck, tokens),
+                    )
+                });
             }
         }
-        decided += 1;
+        report.decided_lock_count += 1;
     }
-    let allowed = (decided + undecided.len()) * UNDECIDED_PERCENT_MAX / 100;
-    if undecided.len() > allowed {
-        report.check(Linearizable, false, || {
-            format!("{} locks are too hard to decide, {allowed} may be: {}", undecided.len(), undecided.join(", "))
-        });
+}
+
+/// Returns the call behind the operation that has no place in any order, and the grants that it conflicts with: those
+/// of `tokens`, or else the last one before it.
+fn witness<'a>(
+    facts: &Facts<'a>,
+    records: &[&'a Record],
+    stuck: &TimedOperation,
+    tokens: impl Iterator<Item = u64>,
+) -> Vec<&'a Record> {
+    let mut calls: Vec<_> = tokens.take(WITNESS_GRANTS_MAX).flat_map(|token| facts.outline_of_grant(token)).collect();
+    if calls.is_empty() {
+        calls = facts.outline_of_grant_before(&records[0].lock, stuck.begin);
     }
+    // A grant that only a read has shown ends with that read.
+    let is_stuck = |call: &&&Record| {
+        call.invoked_at == stuck.begin || (call.completed_at.is_some() && call.completed_at == stuck.end)
+    };
+    calls.extend(records.iter().filter(is_stuck));
+    calls
 }
 
 fn describe_violation(lock: &str, tokens: &[u64], stuck: &TimedOperation, holders: &[u32]) -> String {

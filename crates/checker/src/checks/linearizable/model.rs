@@ -59,6 +59,19 @@ impl Operation {
         }
     }
 
+    /// Returns the tokens that the operation names.
+    pub(super) fn tokens(&self) -> Vec<TokenIndex> {
+        match self {
+            Self::Grant { token, replaces, .. } => replaces.iter().copied().chain([*token]).collect(),
+            Self::EndGrant(token)
+            | Self::Release(token)
+            | Self::ObserveHolder(token)
+            | Self::ObserveNonHolder(token) => vec![*token],
+            Self::Read(tokens) => tokens.clone(),
+            Self::CloseLease(_) | Self::LeaseAlive(_) | Self::LeaseGone(_) | Self::Denied(_) => Vec::new(),
+        }
+    }
+
     /// Returns whether `holder` may have to be removed before this operation can take effect. That includes operations
     /// that would remove the holder themselves, because its own `Release` may have to come first.
     pub(super) fn is_blocked_by(&self, holder: &Holder) -> bool {

@@ -139,7 +139,7 @@ impl ClientTask {
     async fn acquire_with_defaults(&mut self) {
         let plain = self.random.random_range(0..3);
         let request = v1::AcquireRequest {
-            locks: vec![v1::LockRequest { name: format!("plain-{plain}"), ..Default::default() }],
+            locks: vec![v1::LockRequest { name: self.options.scoped(&format!("plain-{plain}")), ..Default::default() }],
             owner: if self.random.random_ratio(1, 8) { String::new() } else { "somebody".to_owned() },
             ttl_ms: if plain == 0 { 0 } else { self.options.ttl_range_ms.0 },
             wait_ms: self.random.random::<bool>().then_some(500),
@@ -151,7 +151,7 @@ impl ClientTask {
     }
 
     async fn run_job(&mut self, job: Job) {
-        let mut lock = v1::LockRequest { name: job.lock.to_owned(), ..Default::default() };
+        let mut lock = v1::LockRequest { name: self.options.scoped(job.lock), ..Default::default() };
         if let Some(limit) = job.permit_limit {
             (lock.mode, lock.permits, lock.limit) = (v1::Mode::Permits.into(), 1, limit);
         }

@@ -7,5 +7,7 @@ mod c04_early_grants;
 mod c12_reads;
 mod c17_min_hold;
 mod c18_slots;
+mod held_lock;
 mod linearizable;
 mod search_oracle;
+mod witnesses;
