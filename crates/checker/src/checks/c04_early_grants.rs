@@ -156,10 +156,15 @@ fn effective_lock_delay_ms(facts: &Facts<'_>, acquire: &Acquire) -> u64 {
 fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
     // Iterate in descending token order, tracking the earliest completions of later grants per lock and mode.
     let mut earliest: BTreeMap<&str, BTreeMap<Mode, Vec<ObservedGrant<'_>>>> = BTreeMap::new();
+    // The force-releases of later tokens that no client received.
+    let mut unobserved_forces: Vec<&Record> = Vec::new();
     for (token, token_history) in facts.tokens.iter().rev() {
         let own = observed_grant(*token, token_history);
         let mode = own.map_or(Mode::Exclusive, |(_, grant)| grant.acquire.mode);
-        let forced_at = force_release_time(facts, *token, token_history);
+        let forced_at = force_release_time(token_history, &unobserved_forces);
+        if token_history.acquires.is_empty() {
+            unobserved_forces.extend(force_releases(token_history));
+        }
         let is_before_force_release = |record: &&&Record| forced_at.is_none_or(|at| record.invoked_at < at);
         for assumption in token_history.assume_held_records.iter().filter(is_before_force_release) {
             let modes = earliest.get(&*assumption.lock).into_iter().flatten();
@@ -187,14 +192,18 @@ fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
 
 /// Returns when the first force-release of a grant was invoked. A conversion whose response was lost may have replaced
 /// the grant with a token that no client received. A force-release of such a token counts too.
-fn force_release_time(facts: &Facts<'_>, token: u64, token_history: &TokenHistory<'_>) -> Option<Moment> {
-    let is_force_release = |record: &&&Record| matches!(record.call, Call::ForceRelease(_));
-    let own = token_history.ending_calls.iter().filter(is_force_release);
+fn force_release_time(token_history: &TokenHistory<'_>, unobserved_forces: &[&Record]) -> Option<Moment> {
     let conversions = token_history.ending_calls.iter().filter(|record| matches!(record.call, Call::Acquire(_)));
     let successors = conversions.flat_map(|conversion| {
-        let unobserved = facts.tokens.range(token + 1..).filter(|(_, later)| later.acquires.is_empty());
-        let ended = unobserved.flat_map(|(_, later)| &later.ending_calls).filter(is_force_release);
-        ended.filter(|record| record.lock == conversion.lock && record.invoked_at > conversion.invoked_at)
+        let forces = unobserved_forces.iter().copied();
+        forces.filter(|record| record.lock == conversion.lock && record.invoked_at > conversion.invoked_at)
     });
-    own.chain(successors).map(|record| record.invoked_at).min()
+    force_releases(token_history)
+        .map(|record| record.invoked_at)
+        .chain(successors.map(|record| record.invoked_at))
+        .min()
+}
+
+fn force_releases<'a>(token_history: &TokenHistory<'a>) -> impl Iterator<Item = &'a Record> {
+    token_history.ending_calls.iter().copied().filter(|record| matches!(record.call, Call::ForceRelease(_)))
 }
