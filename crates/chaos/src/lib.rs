@@ -4,6 +4,8 @@
 //! of a copy passes through a proxy of this process, so it knows which copy holds a lock before that copy does.
 
 mod aim;
+mod chart;
+mod check;
 mod close_up;
 mod cluster;
 mod command_line;
@@ -48,6 +50,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::aim::Budget;
+pub use self::check::{CheckArgs, check};
 pub use self::cluster::GRANT_LOG_TARGET;
 use self::command_line::CommandLine;
 use self::groups::Groups;

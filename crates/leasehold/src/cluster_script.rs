@@ -10,6 +10,11 @@ pub(crate) const ABOUT: &str = "A Leasehold cluster of real processes on this ma
 pub(crate) enum ScriptCommand {
     #[command(flatten)]
     Verb(Verb),
+    /// Run clients against every node while CMD injects faults, then end all faults and judge what the clients saw
+    ///
+    /// Exit code: 0 passed; 1 failed; 2 inconclusive, because CMD failed, there were too few operations, or the search
+    /// for a linearization was cut short.
+    Check(leasehold_chaos::CheckArgs),
 }
 
 /// Makes the help and the errors name the script, which is what the user has typed.
@@ -23,5 +28,6 @@ pub(crate) fn with_script_usage(command: Command) -> Command {
 pub(crate) async fn run(command: ScriptCommand) -> Result<Exit, Failure> {
     match command {
         ScriptCommand::Verb(verb) => Box::pin(verb.run()).await,
+        ScriptCommand::Check(args) => leasehold_chaos::check(args).await,
     }
 }

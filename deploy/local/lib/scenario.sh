@@ -35,7 +35,7 @@ export LEASEHOLD_BIN LEASEHOLD_LOCAL_DIR=$work/cluster LEASEHOLD_LOCAL_PORT=${LE
 
 step() { printf '\n== %s\n' "$*"; }
 passed() { printf '\nPASSED: %s\n' "$*"; }
-failed() { printf '\nFAILED: %s\n' "$*" >&2; has_failed=1; exit 1; }
+failed() { printf '\nFAILED: %s\n' "$*" | tee "$work/failed" >&2; exit 1; }
 
 cluster() { "$local_dir/cluster.sh" "$@"; }
 address() { echo "127.0.0.1:$((LEASEHOLD_LOCAL_PORT + 10 * ($1 - 1)))"; }
@@ -73,15 +73,31 @@ await_all_nodes() {
     echo "all $nodes nodes serve"
 }
 
+# check COMMAND... runs a command or a function of the scenario under `cluster.sh check`, and exits unless that passes.
+# A function runs in a new shell, which gets a copy of the scenario's functions and variables.
+check() {
+    local status=0
+    {
+        declare -p $(compgen -v | grep -vxF "$(bash -c 'compgen -v')" | grep -vE '^(BASH|FUNCNAME$|PIPESTATUS$|status$)')
+        declare -f
+        echo 'set -euo pipefail; "$@"'
+    } >"$work/check.sh"
+    cluster check -- bash "$work/check.sh" "$@" || status=$?
+    # A failure that the function itself has found would otherwise end as "inconclusive".
+    [ ! -e "$work/failed" ] || cat "$work/failed" >&2
+    [ "$status" != 1 ] || touch "$work/failed"
+    [ "$status" = 0 ] || exit "$status"
+}
+
 # Only a broken guarantee exits with 1. Any other error, such as a port that is in use, exits with 2.
 clean_up() {
     local status=$? pid
     trap '' INT TERM
     for pid in $(jobs -p); do kill "$pid" 2>/dev/null || true; done
     cluster down 2>/dev/null || true
-    [ -z "${has_failed:-}" ] || { echo "The data and logs are in $work" >&2; exit 1; }
+    [ ! -e "$work/failed" ] || { echo "The data and logs are in $work" >&2; exit 1; }
     rm -rf "$work"
-    [ "$status" = 0 ] || [ "$status" = 64 ] || [ "$status" -gt 128 ] || { echo "The scenario could not be run to its end." >&2; exit 2; }
+    [ "$status" = 0 ] || [ "$status" = 2 ] || [ "$status" = 64 ] || [ "$status" -gt 128 ] || { echo "The scenario could not be run to its end." >&2; exit 2; }
 }
 trap clean_up EXIT
 trap 'exit 130' INT

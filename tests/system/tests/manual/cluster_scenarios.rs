@@ -1,46 +1,111 @@
-//! Runs the scenarios in `deploy/local`. Each must pass, and must fail on a service that breaks its guarantee.
+//! Runs `cluster.sh check`, the scenarios in `deploy/local`, and the examples of both in the manual.
 
-use anyhow::{Result, ensure};
-use leasehold_system_tests::acquire_cluster_permit;
+use anyhow::{Context, Result, ensure};
+use leasehold_system_tests::{acquire_cluster_permit, code_blocks};
 use leasehold_testkit::workspace_root;
 
 use crate::cluster_script::ClusterScript;
 
-/// Makes the binary grant every lock, even if it is held.
-const GRANT_HELD_LOCKS: &str = r#"[ "$1" != acquire ] || set -- "$@" --shared"#;
+/// Runs bash in a temporary directory that has `deploy`, and returns its output if it exits with `code`.
+fn run_bash(script: &ClusterScript, arguments: &[&str], code: i32) -> Result<String> {
+    let dir = script.dir.path();
+    if !dir.join("deploy").exists() {
+        std::os::unix::fs::symlink(workspace_root().join("deploy"), dir.join("deploy"))?;
+    }
+    let output = script.command("bash").args(arguments).current_dir(dir).env("TMPDIR", dir).output()?;
+    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    ensure!(output.status.code() == Some(code), "{arguments:?}: {}\n{text}", output.status);
+    Ok(text)
+}
 
-async fn check_scenario(name: &str, arguments: &[&str], failure: &str) -> Result<()> {
+async fn run_scenario(arguments: &[&str], code: i32) -> Result<String> {
     let _permit = acquire_cluster_permit().await;
-    let mut script = ClusterScript::new()?;
-    for (code, verdict) in [(0, "PASSED: "), (1, failure)] {
-        let mut scenario = script.command(workspace_root().join("deploy/local").join(name));
-        let output = scenario.args(arguments).env("TMPDIR", script.dir.path()).output()?;
-        let text = String::from_utf8([output.stdout, output.stderr].concat())?;
-        ensure!(output.status.code() == Some(code) && text.contains(verdict), "{name}: {}\n{text}", output.status);
-        ensure!(std::net::TcpStream::connect(script.client_address(1)).is_err(), "{name} has left a node running");
-        if code == 0 {
-            script.wrap_binary(GRANT_HELD_LOCKS)?;
-        }
+    let script = ClusterScript::new()?;
+    let text = run_bash(&script, arguments, code)?;
+    ensure!(std::net::TcpStream::connect(script.client_address(1)).is_err(), "{arguments:?} has left a node running");
+    let path = text.lines().find_map(|line| line.strip_prefix("Timeline: ")).context("no timeline")?;
+    Ok(std::fs::read_to_string(path)? + &text)
+}
+
+async fn ensure_passes(arguments: &[&str]) -> Result<String> {
+    let text = run_scenario(arguments, 0).await?;
+    ensure!(text.contains("\nPASSED: "), "{text}");
+    for check in ["no two holders", "a lock held throughout", "fencing tokens", "each lock is", "service resumes"] {
+        ensure!(text.lines().any(|line| line.starts_with(check) && line.ends_with(" ok")), "{check}: {text}");
+    }
+    Ok(text)
+}
+
+fn block_with(page: &str, part: &str) -> Result<String> {
+    let blocks = code_blocks(&std::fs::read_to_string(workspace_root().join(page))?);
+    Ok(blocks.into_iter().find(|block| block.text.contains(part)).context("no such code block")?.text)
+}
+
+#[tokio::test]
+async fn partitioned_leader_passes() -> Result<()> {
+    ensure_passes(&["deploy/local/partitioned-leader.sh"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn clock_jump_passes() -> Result<()> {
+    ensure_passes(&["deploy/local/clock-jump.sh"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn lost_disk_passes() -> Result<()> {
+    ensure_passes(&["deploy/local/lost-disk.sh"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn random_faults_passes_with_five_nodes_and_a_secret() -> Result<()> {
+    ensure_passes(&["deploy/local/random-faults.sh", "--nodes", "5", "--secret-file", "secret", "10"]).await.map(drop)
+}
+
+#[tokio::test]
+async fn rolled_back_disks_fails_with_the_operations_that_show_it() -> Result<()> {
+    let text = run_scenario(&["deploy/local/rolled-back-disks.sh"], 1).await?;
+    ensure!(text.contains("\nFAILED: the cluster violated ") && text.contains("\nA violation of "), "{text}");
+    ensure!(text.lines().any(|line| line.contains(" s to ") && line.contains(" -> ")), "{text}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn scenario_of_the_chaos_page_passes_and_its_timeline_shows_the_faults() -> Result<()> {
+    let scenario = block_with("docs/chaos.md", "check faults")?;
+    ensure!(scenario.lines().count() <= 10);
+    let text = ensure_passes(&["-c", &scenario]).await?;
+    for part in ["on 5 nodes", "under 3 faults", "cut 1 2 --one-way</title>", "disk 3 500ms</title>"] {
+        ensure!(text.contains(part), "{part}: {text}");
     }
     Ok(())
 }
 
 #[tokio::test]
-async fn partitioned_leader_passes_and_detects_second_holder() -> Result<()> {
-    check_scenario("partitioned-leader.sh", &[], "FAILED: bob was not denied").await
+async fn example_of_the_readme_passes() -> Result<()> {
+    ensure_passes(&["-ec", &block_with("README.md", "cluster.sh check")?]).await.map(drop)
 }
 
 #[tokio::test]
-async fn clock_jump_passes_and_detects_second_holder() -> Result<()> {
-    check_scenario("clock-jump.sh", &[], "FAILED: bob was not denied").await
+async fn failed_expectation_of_a_scenario_fails_it() -> Result<()> {
+    let scenario = ". deploy/local/lib/scenario.sh; Names=(a 'b c'); f() { failed \"${Names[1]} $1\"; }; check f d";
+    let text = run_scenario(&["-c", scenario], 1).await?;
+    ensure!(text.contains("\nFAILED: b c d\n"), "{text}");
+    Ok(())
 }
 
+/// The second run also shows that the locks which the first has left behind cause no violation.
 #[tokio::test]
-async fn lost_disk_passes_and_detects_second_holder() -> Result<()> {
-    check_scenario("lost-disk.sh", &[], "FAILED: bob was not denied").await
-}
-
-#[tokio::test]
-async fn random_faults_passes_and_detects_second_holder() -> Result<()> {
-    check_scenario("random-faults.sh", &["10"], "lost the lock before their lease had expired").await
+async fn incomplete_run_is_inconclusive_and_still_ends_the_faults() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    let script = ClusterScript::new()?;
+    let check = |line| run_bash(&script, &["deploy/local/cluster.sh", "check", "--", "sh", "-ec", line], 2);
+    ensure!(check("true")?.contains("run: cluster.sh up"));
+    script.run_ok(&["up"])?;
+    let text = check("c=deploy/local/cluster.sh; $c isolate 1; $c stop 2; $c kill 3; exit 3")?;
+    ensure!(text.contains("\nINCONCLUSIVE: the command failed (exit status: 3)"), "{text}");
+    let status = script.run_ok(&["status"])?;
+    ensure!(status.matches(": running").count() == 3 && !status.contains("fault:"), "{status}");
+    let text = check("true")?;
+    ensure!(text.contains("\nINCONCLUSIVE: only "), "{text}");
+    Ok(())
 }
