@@ -57,6 +57,14 @@ impl ScratchWorkspace {
         Ok(output)
     }
 
+    /// Runs a scenario with the most recently built binary. It leaves its cluster's data in `log_dir` if it fails.
+    pub(super) async fn run_scenario(&self, args: &[&str], log_dir: &Path, limit: Duration) -> Result<ChildOutput> {
+        let mut command = Command::new("bash");
+        command.args(args).env("TMPDIR", std::path::absolute(log_dir)?);
+        command.env("LEASEHOLD_BIN", std::path::absolute(self.target_dir().join("debug/leasehold"))?);
+        self.run(command, log_dir, limit).await
+    }
+
     /// Runs `command` with its output redirected to files in `log_dir`, because a test may print more than a pipe can
     /// buffer.
     async fn run(&self, mut command: Command, log_dir: &Path, limit: Duration) -> Result<ChildOutput> {

@@ -130,8 +130,16 @@ impl SuiteRunner {
             SuiteKind::Tests { .. } => scratch.run_cargo(&args, &self.output_dir, suite.timeout).await?,
             SuiteKind::Simulation => scratch.run_simulation(&args, &self.output_dir, suite.timeout).await?,
             SuiteKind::Script(_) => scratch.run_script(&args, &self.output_dir, suite.timeout).await?,
+            SuiteKind::Scenario(_) => scratch.run_scenario(&args, &self.output_dir, suite.timeout).await?,
         };
         *test_time += output.elapsed;
+        if matches!(suite.kind, SuiteKind::Scenario(_)) && !output.succeeded() {
+            let mut lines = output.stdout.lines().chain(output.stderr.lines());
+            let Some(cause) = lines.find_map(|line| line.strip_prefix("FAILED: ")) else {
+                bail!("the scenario came to no verdict:\n{}", last_lines(&output.stderr, ERROR_LINES_MAX));
+            };
+            return Ok(SuiteOutcome::Caught(cause.to_owned()));
+        }
         if !output.succeeded() {
             return Ok(SuiteOutcome::Caught(describe_failure(&output, suite)));
         }

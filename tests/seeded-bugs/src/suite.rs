@@ -26,6 +26,8 @@ pub(super) enum SuiteKind {
     Simulation,
     /// Runs `tests/run` with these arguments. The script must report a violation with an `AssertionError`.
     Script(&'static [&'static str]),
+    /// Runs a scenario in `deploy/local` with these arguments. Only the verdict "failed" counts as catching the bug.
+    Scenario(&'static [&'static str]),
 }
 
 const SECONDS_PER_MINUTE: u64 = 60;
@@ -39,7 +41,7 @@ const SIM_STEPS: &str = "10000";
 const FIRST_SEED: &str = "1";
 
 /// All suites, cheapest first.
-pub static SUITES: [Suite; 10] = [
+pub static SUITES: [Suite; 11] = [
     Suite {
         name: "state-machine",
         description: "the state machine, its storage, and what failed elsewhere",
@@ -110,6 +112,13 @@ pub static SUITES: [Suite; 10] = [
         kind: SuiteKind::Simulation,
         timeout: Duration::from_secs(20 * SECONDS_PER_MINUTE),
     },
+    Suite {
+        name: "scenario",
+        description: "`cluster.sh check` under each fault of a local cluster, as a user would run it",
+        extra_build_args: &["build", "-p", "leasehold", "--bin", "leasehold"],
+        kind: SuiteKind::Scenario(&["deploy/local/random-faults.sh", "120", "1"]),
+        timeout: Duration::from_secs(15 * SECONDS_PER_MINUTE),
+    },
 ];
 
 impl Suite {
@@ -145,7 +154,7 @@ impl Suite {
                 let targets = selector.effective_targets(targets);
                 ["test", "-p", package].into_iter().chain(targets).chain(["--"]).chain(filter).collect()
             }
-            SuiteKind::Script(args) => args.to_vec(),
+            SuiteKind::Script(args) | SuiteKind::Scenario(args) => args.to_vec(),
             SuiteKind::Simulation => {
                 let seed = selector.filter.as_str();
                 let [count, first] = if seed.is_empty() { [SIM_SEED_COUNT, FIRST_SEED] } else { ["1", seed] };
