@@ -3,7 +3,7 @@
 use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
 use std::process::Output;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use leasehold_testkit::cluster::{eventually, leasehold_binary};
@@ -161,6 +161,7 @@ fn isolation_with_clients_holds_back_every_api_until_heal() -> Result<()> {
 }
 
 #[tokio::test]
+#[expect(clippy::disallowed_methods, reason = "the test measures the delay of a real disk")]
 async fn disk_delays_grants_or_stops_its_node() -> Result<()> {
     let script = ClusterScript::new()?;
     script.run_ok(&["up", "1"])?;
@@ -171,7 +172,10 @@ async fn disk_delays_grants_or_stops_its_node() -> Result<()> {
     script.run_ok(&["disk", "1", "hang"])?;
     ensure!(!is_granted("2s")?);
     script.run_ok(&["disk", "1", "1s"])?;
-    ensure!(!is_granted("900ms")? && is_granted("60s")?);
+    // Load can only lengthen this. The first grant may share a sync that has begun earlier.
+    ensure!(is_granted("60s")?);
+    let start = Instant::now();
+    ensure!(is_granted("60s")? && start.elapsed() >= Duration::from_secs(1));
     script.run_ok(&["disk", "1", "full"])?;
     ensure!(!is_granted("2s")?);
     let has_exited =

@@ -179,7 +179,7 @@ with Locks().lock('jobs') as lock:
 fn duration_starts_at_the_first_grant_which_is_not_awaited_forever() {
     let workspace = Workspace::new();
     let start = |script| {
-        let flags = ["--duration=1s", "--copies=1", "--faults=none"];
+        let flags = ["--duration=1s", "--copies=1", "--faults=none", "--check=true"];
         BackgroundProcess::start(&mut workspace.chaos(&flags, &["sh", "-c", script]))
     };
     let runs = ["sleep 2; exec leasehold lock a -- sleep 1000", "exec sleep 1000"].map(start);
