@@ -59,21 +59,15 @@ impl NodeProcess {
         let _ = kill_process(self.0, signal);
     }
 
-    /// Returns whether this is a node whose data is in `data_dir`, however either path is spelled. The parent of
-    /// `data_dir` must be canonical. A pid file may outlive its node, and the number may be somebody else's by now.
-    pub(crate) fn has_data_dir(self, data_dir: &Path) -> bool {
+    /// Returns the data directory with which the launcher has started this process, if it is a node.
+    pub(crate) fn data_dir(self) -> Option<PathBuf> {
         let line = self.command_line();
-        let Some((path, _)) = line.split_once(" --data-dir ").and_then(|(_, rest)| rest.split_once(" --listen "))
-        else {
-            return false;
-        };
-        let path = self.proc_path("cwd").join(path);
-        let parent = path.parent().and_then(|parent| parent.canonicalize().ok());
-        parent.as_deref() == data_dir.parent() && path.file_name() == data_dir.file_name()
+        let (path, _) = line.split_once(" --data-dir ")?.1.split_once(" --listen ")?;
+        Some(self.proc_path("cwd").join(path))
     }
 
-    pub(crate) fn has_flag(self, flag: &str) -> bool {
-        self.command_line().split(' ').any(|word| word == flag)
+    pub(crate) fn has_flag(self, flag: &str, value: &str) -> bool {
+        (self.command_line() + " ").contains(&format!(" {flag} {value} "))
     }
 
     fn command_line(self) -> String {

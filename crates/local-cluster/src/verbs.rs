@@ -119,9 +119,11 @@ restart. An empty value removes it.";
             Self::Delay(NodesAndAmount { words }) => {
                 let (words, amount) = split_amount("delay", &words, ("a duration", "200ms"))?;
                 let delay = arguments::duration(&amount)?;
+                ensure_links(cluster, "delay")?;
                 inject_in_each(cluster, "delay", words, &amount, |id, _| Ok(Fault::Delay(id, delay))).await?;
             }
             Self::Flaky(words) => {
+                ensure_links(cluster, "flaky")?;
                 inject_in_each(cluster, "flaky", &words.nodes, "", |id, _| Ok(Fault::Flaky(id))).await?
             }
             Self::Disk(NodesAndAmount { words }) => {
@@ -169,6 +171,15 @@ fn print_logs(cluster: &ClusterDir, ids: &[u64]) -> Result<(), Failure> {
             print_output(&format!("==> node {id} <=="));
         }
         print_output(&cluster.log_tail(*id, LOG_LINES)?);
+    }
+    Ok(())
+}
+
+fn ensure_links(cluster: &ClusterDir, verb: &str) -> Result<(), Failure> {
+    if cluster.node_count() == 1 {
+        return Err(Failure::usage(format!(
+            "{verb} affects the links between nodes, and this cluster has only one node"
+        )));
     }
     Ok(())
 }

@@ -113,6 +113,9 @@ pub(crate) struct ServeArgs {
     /// Kill this node when its parent exits, even if the node is frozen. The value is the parent's process id
     #[arg(long, hide = true, value_name = "PID", num_args = 0..=1)]
     pub(crate) end_with_parent: Option<Option<i32>>,
+    /// Start a new session, so that neither the terminal nor the exit of the parent sends this node a signal
+    #[arg(long, hide = true)]
+    pub(crate) detach: bool,
     /// File that controls the clock, for tests only: see `Clock::from_control_file`
     #[arg(long, value_name = "FILE", hide = true)]
     pub(super) test_clock: Option<PathBuf>,

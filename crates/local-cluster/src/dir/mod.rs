@@ -75,7 +75,7 @@ impl ClusterDir {
 
     /// Returns the environment variables that point every kind of client at this cluster.
     pub fn client_variables(&self) -> Vec<(&'static str, String)> {
-        let secret = self.settings.secret_file().map(|file| LocalSecret::at(file.to_owned(), &self.path));
+        let secret = self.settings.secret_file().map(|file| LocalSecret::at(file, &self.path));
         let nodes = self.addresses();
         client_variables(&nodes, &nodes[0], secret.as_ref())
     }
@@ -124,13 +124,14 @@ impl ClusterDir {
         let active = self.faults()?;
         let faults = change(&active)?;
         let processes: Vec<_> = self.ids().into_iter().filter_map(|id| Some((id, self.process(id)?))).collect();
-        let (followers, others): (Vec<_>, Vec<_>) =
-            processes.into_iter().partition(|(_, process)| process.has_flag(node_faults::FLAG));
+        let (followers, others): (Vec<_>, Vec<_>) = processes.into_iter().partition(|(id, process)| {
+            process.has_flag(node_faults::FLAG, &node_faults::path(&self.path, *id).to_string_lossy())
+        });
         let deaf = others.into_iter().find(|(id, _)| self.state(*id) != State::Exited);
         if let Some((id, _)) = deaf.filter(|_| faults != active) {
             return Err(failure(format!(
-                "node {id} runs an older version, and would ignore this; set LEASEHOLD_BIN to a current build, and \
-                 run: cluster.sh restart {id}"
+                "node {id} runs an older version, or its directory was moved, so it would ignore this; with a current \
+                 build as LEASEHOLD_BIN, run: cluster.sh restart {id}"
             )));
         }
         let enforce = async {

@@ -8,6 +8,7 @@ use std::{fs, io};
 
 use futures_util::future::join_all;
 use leasehold_cli_support::exit::Failure;
+use leasehold_cli_support::output::print_notice;
 use leasehold_platform::net::Dialer;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
@@ -21,6 +22,8 @@ use crate::node::LocalNode;
 use crate::process::{NodeProcess, POLL_INTERVAL, State};
 use crate::variables::LocalSecret;
 
+/// The flag of `serve` that starts a session.
+const DETACH_FLAG: &str = "--detach";
 /// How long a node has between SIGTERM and SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long a new process may take to listen, or a signal to take effect.
@@ -32,7 +35,7 @@ impl ClusterDir {
     /// Starts the nodes that are not running, with this process's settings.
     pub(crate) async fn up(&mut self, count: Option<u64>) -> Result<(), Failure> {
         let _lock = self.lock().await?;
-        self.adopt_settings()?;
+        self.reload_settings()?;
         let (dir, own_count) = (self.path.display(), self.node_count());
         if count.is_some_and(|count| count != own_count) {
             return Err(Failure::usage(format!(
@@ -46,14 +49,24 @@ impl ClusterDir {
             )));
         }
         self.settings.set_first_port(port)?;
-        self.start(&down, self.can_enforce_faults()?).await?;
+        if down.is_empty() {
+            let mut requested = self.settings.clone();
+            requested.apply_env_variables()?;
+            if requested != self.settings {
+                print_notice("all nodes keep their settings; to apply this terminal's, run: cluster.sh restart NODES");
+            }
+        } else {
+            self.apply_env_variables()?;
+            self.start(&down, self.can_enforce_faults()?).await?;
+        }
         self.record("up", &self.ids())
     }
 
     /// Stops these nodes if they are running, and starts them with this process's settings.
     pub(crate) async fn restart(&mut self, ids: &[u64]) -> Result<(), Failure> {
         let _lock = self.lock().await?;
-        self.adopt_settings()?;
+        self.reload_settings()?;
+        self.apply_env_variables()?;
         let can_enforce_faults = self.can_enforce_faults()?;
         self.terminate(ids).await?;
         self.start(ids, can_enforce_faults).await?;
@@ -139,9 +152,21 @@ impl ClusterDir {
         Err(failure(format!("node {id} exited; see {}, which ends with:\n{tail}", log.display())))
     }
 
+    /// A pid file may outlive its node, and the number may be somebody else's by now. So the process must have this
+    /// node's data directory, under any spelling. If this directory was moved, the process names the old one. It is
+    /// still ours if it has this node's address, unless that directory claims it, as the original of a copy does.
     pub(super) fn process(&self, id: u64) -> Option<NodeProcess> {
-        let pid = fs::read_to_string(self.node_path(id, ".pid")).ok()?.trim().parse().ok()?;
-        NodeProcess::new(pid).filter(|process| process.has_data_dir(&self.node_path(id, "")))
+        let name = format!("node-{id}");
+        let process_in = |dir: &Path| {
+            NodeProcess::new(fs::read_to_string(dir.join(format!("{name}.pid"))).ok()?.trim().parse().ok()?)
+        };
+        let process = process_in(&self.path)?;
+        let data_dir = process.data_dir().filter(|path| path.ends_with(&name))?;
+        let dir = data_dir.parent()?;
+        let has_address = || process.has_flag("--listen", &self.addresses()[id as usize - 1].client);
+        let is_ours =
+            dir.canonicalize().is_ok_and(|dir| dir == self.path) || (process_in(dir) != Some(process) && has_address());
+        is_ours.then_some(process)
     }
 
     pub(super) fn ids_in(&self, state: State) -> Vec<u64> {
@@ -170,13 +195,17 @@ impl ClusterDir {
         self.record(&format!("{verb} {}", join_ids(ids)), ids)
     }
 
-    /// Reads the settings again, because another verb may have held the lock, and applies the environment to them.
-    fn adopt_settings(&mut self) -> Result<(), Failure> {
+    /// Reads the settings again, because another verb may have held the lock.
+    fn reload_settings(&mut self) -> Result<(), Failure> {
         if let Some(settings) = Settings::load(&self.path)? {
             self.settings = settings;
         }
+        Ok(())
+    }
+
+    fn apply_env_variables(&mut self) -> Result<(), Failure> {
         self.settings.apply_env_variables()?;
-        self.settings.secret_file().map(|file| LocalSecret::prepare(file, &self.path)).transpose().map(drop)
+        self.settings.secret_file().map(|file| LocalSecret::prepare(&file, &self.path)).transpose().map(drop)
     }
 
     /// The nodes may run an older release, as in the rehearsal of an upgrade. It would ignore an active fault.
@@ -230,10 +259,17 @@ impl ClusterDir {
             if can_enforce_faults {
                 node.enable_faults(&self.path);
             }
-            // Its own process group keeps the signals of this terminal from the node.
-            let child = node
-                .command()
-                .and_then(|mut command| command.envs(self.settings.node_variables()).process_group(0).spawn());
+            let child = node.command().and_then(|mut command| {
+                // A process group keeps Ctrl-C from the node. But if the node is frozen when this process exits, the
+                // kernel resumes that orphaned group. A session prevents both, and only the node itself can start one.
+                if can_enforce_faults {
+                    command.arg(DETACH_FLAG)
+                } else {
+                    command.process_group(0)
+                };
+                self.settings.apply_to_node(&mut command);
+                command.spawn()
+            });
             let mut child = child.map_err(|error| cannot_run(&program, &error))?;
             files::replace(&self.node_path(node.id, ".pid"), &format!("{}\n", child.id()))?;
             started.extend(NodeProcess::new(child.id()).map(|process| (node.id, &node.addresses.client, process)));

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use clap::{Args as _, FromArgMatches as _};
 use leasehold_cli_support::args::ConnectionArgs;
 use leasehold_cli_support::exit::Failure;
 use leasehold_client::ClientOptions;
+use leasehold_platform::settings::read_text;
 
 use crate::cluster::{CLIENT_PORT_DEFAULT, DEMO_STORE_NAME, NODES_MAX, first_port_of};
 use crate::files::{self, failure};
@@ -16,21 +18,22 @@ use crate::variables::LocalSecret;
 pub(super) const PORT_VARIABLE: &str = "LEASEHOLD_LOCAL_PORT";
 const NODES_DEFAULT: u64 = 3;
 const PREFIX: &str = "LEASEHOLD_";
+/// The directory against which the paths in the config file are resolved: the one in which that file was set.
+const WORKING_DIR: &str = "PWD";
 /// The variables that are not remembered, without their prefix: those of the script and of clients, and the failpoints,
 /// which are meant for one start.
 const TRANSIENT: [&str; 7] =
     ["LOCAL_DIR", "LOCAL_PORT", "ENDPOINTS", "HTTP", "REDIS_URL", "REDIS_SENTINELS", "FAILPOINTS"];
 /// The endings of the variables that hold a path.
 const PATH_SUFFIXES: [&str; 7] = ["_BIN", "_CONFIG", "_FILE", "_FROM", "_TLS_CA", "_TLS_CERT", "_TLS_KEY"];
-/// The variables with which a node proves its identity, and the flags with which a client uses the same files.
-const CREDENTIALS: [(&str, &str); 4] =
-    [("SECRET_FILE", "--secret-file"), ("TLS_CA", "--tls-ca"), ("TLS_CERT", "--tls-cert"), ("TLS_KEY", "--tls-key")];
+/// The settings with which a node proves its identity. A client has flags of the same names.
+const CREDENTIALS: [&str; 4] = ["secret-file", "tls-ca", "tls-cert", "tls-key"];
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) node_count: u64,
     pub(super) first_port: u16,
-    /// The nodes' `LEASEHOLD_*` variables. Paths are absolute.
+    /// The nodes' `LEASEHOLD_*` variables, with absolute paths, and [`WORKING_DIR`].
     variables: BTreeMap<String, String>,
 }
 
@@ -93,11 +96,9 @@ impl Settings {
 
     /// A variable that is set replaces the remembered one. An empty one removes it.
     pub(super) fn apply_env_variables(&mut self) -> Result<(), Failure> {
-        // Without a certificate, the CA is the one that `up` has printed for clients.
-        let is_ca_for_clients = std::env::var_os("LEASEHOLD_TLS_CERT").is_none();
         for name in leasehold_variables().filter_map(|name| name.into_string().ok()) {
             let short_name = &name[PREFIX.len()..];
-            if TRANSIENT.contains(&short_name) || (short_name == "TLS_CA" && is_ca_for_clients) {
+            if TRANSIENT.contains(&short_name) {
                 continue;
             }
             let mut value = PathBuf::from(std::env::var_os(&name).unwrap_or_default());
@@ -110,7 +111,15 @@ impl Settings {
             }
             let value = value.into_os_string().into_string();
             let value = value.map_err(|_| Failure::usage(format!("{name}: the value is not UTF-8")))?;
+            if short_name == "CONFIG" && self.get("CONFIG") != Some(&value) {
+                let dir = std::env::current_dir().unwrap_or_default();
+                self.variables.insert(WORKING_DIR.to_owned(), dir.to_string_lossy().into_owned());
+            }
             self.variables.insert(name, value);
+        }
+        // Without a certificate, the CA is one that `up` has printed for clients, perhaps for another cluster.
+        if self.credential("tls-cert").is_none() {
+            self.variables.remove("LEASEHOLD_TLS_CA");
         }
         Ok(())
     }
@@ -124,29 +133,47 @@ impl Settings {
         program.map_err(|error| failure(format!("cannot find the path of this executable: {error}")))
     }
 
-    pub(super) fn secret_file(&self) -> Option<&Path> {
-        self.get("SECRET_FILE").map(Path::new)
+    pub(super) fn secret_file(&self) -> Option<PathBuf> {
+        self.credential("secret-file")
     }
 
-    /// Returns the environment of a node: the remembered variables, and the defaults of a local cluster.
-    pub(super) fn node_variables(&self) -> BTreeMap<String, String> {
+    /// Returns the file that this setting names, in a variable or else in the config file.
+    fn credential(&self, setting: &str) -> Option<PathBuf> {
+        let from_config =
+            || Some(self.working_dir().unwrap_or(Path::new("")).join(self.config_value(setting)?.as_str()?));
+        self.get(&setting.to_uppercase().replace('-', "_")).map(PathBuf::from).or_else(from_config)
+    }
+
+    /// A file that cannot be read has no values. The nodes report it.
+    fn config_value(&self, key: &str) -> Option<toml::Value> {
+        read_text(Path::new(self.get("CONFIG")?)).ok()?.parse::<toml::Table>().ok()?.remove(key)
+    }
+
+    fn working_dir(&self) -> Option<&Path> {
+        self.variables.get(WORKING_DIR).map(Path::new).filter(|dir| dir.is_dir())
+    }
+
+    /// Gives a node the remembered variables, and the defaults of a local cluster.
+    pub(super) fn apply_to_node(&self, command: &mut Command) {
         let mut defaults = Vec::new();
         // A config file may define its own stores.
         if self.get("CONFIG").or(self.get("DAPR_STORE")).is_none() {
             defaults.extend([("LEASEHOLD_DAPR_STORE", DEMO_STORE_NAME), ("LEASEHOLD_DAPR_APP_ID", "default")]);
         }
-        // The variable would override the file. A node reports a file that cannot be read.
-        let config = self.get("CONFIG").and_then(|path| std::fs::read_to_string(path).ok()).unwrap_or_default();
-        if !config.lines().any(|line| line.trim_start().starts_with("bootstrap-require-tokens")) {
+        // The variable would override the file.
+        if self.config_value("bootstrap-require-tokens").is_none() {
             defaults.push((LocalSecret::REQUIRE_TOKENS_VARIABLE, "false"));
         }
-        let defaults = defaults.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned()));
-        defaults.chain(self.variables.clone()).collect()
+        command.envs(defaults).envs(&self.variables);
+        if let Some(dir) = self.working_dir() {
+            command.current_dir(dir);
+        }
     }
 
     /// Returns the flags that connect a command to these endpoints.
     pub(super) fn client_flags(&self, endpoints: &[String]) -> Vec<String> {
-        let credentials = CREDENTIALS.iter().filter_map(|(name, flag)| Some(format!("{flag}={}", self.get(name)?)));
+        let credentials =
+            CREDENTIALS.iter().filter_map(|name| Some(format!("--{name}={}", self.credential(name)?.display())));
         [format!("--endpoints={}", endpoints.join(",")), "--discover=false".to_owned()]
             .into_iter()
             .chain(credentials)

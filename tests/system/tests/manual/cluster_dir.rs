@@ -7,6 +7,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use leasehold_local_cluster::ClusterDir;
 use leasehold_testkit::workspace_root;
+use rustix::process::{Pid, getsid};
 
 use crate::cluster_faults::{await_all_nodes, ensure_cut_off, ensure_fails, new_token};
 use crate::cluster_script::ClusterScript;
@@ -59,6 +60,56 @@ fn directory_with_only_its_size_and_logs_still_opens() -> Result<()> {
     run_elsewhere(&script, "c", "up")?;
     new_token(&script, 1)?;
     ensure_cut_off(&script, 3)
+}
+
+/// In the launcher's session, the kernel would resume a node that is frozen when the launcher exits.
+#[test]
+fn node_has_a_session_of_its_own() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up", "1"])?;
+    let pid = Pid::from_raw(fs::read_to_string(script.dir.path().join("c/node-1.pid"))?.trim().parse()?);
+    ensure!(Some(getsid(pid)?) == pid);
+    Ok(())
+}
+
+#[test]
+fn up_that_starts_no_node_changes_no_setting() -> Result<()> {
+    let mut script = ClusterScript::new()?;
+    script.run_ok(&["up", "1"])?;
+    script.secret = Some(script.dir.path().join("secret"));
+    let up = script.run(&["up"])?;
+    ensure!(up.status.success() && String::from_utf8(up.stderr)?.contains("all nodes keep their settings"));
+    script.run_ok(&["status"]).map(drop)
+}
+
+#[test]
+fn secret_of_the_config_file_is_used_from_any_working_directory() -> Result<()> {
+    let script = ClusterScript::new()?;
+    fs::write(script.dir.path().join("tls.toml"), "secret-file = 'secret'")?;
+    let mut up = script.command(workspace_root().join("deploy/local/cluster.sh"));
+    let up = up.args(["up", "1"]).current_dir(script.dir.path()).env("LEASEHOLD_CONFIG", "tls.toml").output()?;
+    ensure!(up.status.success(), "{up:?}");
+    script.run_ok(&["restart", "1"])?;
+    script.run_ok(&["up"])?;
+    ensure!(String::from_utf8(script.run(&["status"])?.stderr)?.contains("all connections are encrypted"));
+    Ok(())
+}
+
+#[test]
+fn moved_directory_keeps_its_nodes_but_a_copy_has_none() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up", "1"])?;
+    let [dir, copy, moved] = ["c", "copy", "moved"].map(|name| script.dir.path().join(name));
+    fs::create_dir(&copy)?;
+    ["nodes", "port", "node-1.pid"].iter().try_for_each(|name| fs::copy(dir.join(name), copy.join(name)).map(drop))?;
+    run_elsewhere(&script, "copy", "down")?;
+    TcpStream::connect(script.client_address(1))?;
+    fs::rename(&dir, &moved)?;
+    let fault = run_elsewhere(&script, "moved", "disk 1 hang");
+    run_elsewhere(&script, "moved", "down")?;
+    ensure!(TcpStream::connect(script.client_address(1)).is_err());
+    ensure!(fault.is_err_and(|error| error.to_string().contains("its directory was moved")));
+    Ok(())
 }
 
 #[test]

@@ -169,6 +169,7 @@ async fn disk_delays_grants_or_stops_its_node() -> Result<()> {
     let is_granted = |timeout: &str| {
         anyhow::Ok(run_on(&script, 1, &format!("acquire probe --shared --timeout {timeout}"))?.status.success())
     };
+    ["flaky 1", "delay 1 5ms"].iter().try_for_each(|line| ensure_fails(&script, line, EXIT_USAGE, "only one node"))?;
     script.run_ok(&["disk", "1", "hang"])?;
     ensure!(!is_granted("2s")?);
     script.run_ok(&["disk", "1", "1s"])?;
