@@ -4,6 +4,7 @@
 # Guarantee: leases follow log time. A jump forward expires no lease early, a jump back keeps none from expiring, and
 # fencing tokens keep increasing.
 . "$(dirname "$0")/lib/scenario.sh"
+[ $# = 0 ] || bad_usage "unexpected argument '$1': use --nodes COUNT, --config FILE or --secret-file FILE"
 
 faults() {
     step "Step all clocks an hour forward, far beyond every TTL"

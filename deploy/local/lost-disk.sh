@@ -3,6 +3,7 @@
 #
 # Guarantee: a lock survives the loss of any one disk, and fencing tokens keep increasing.
 . "$(dirname "$0")/lib/scenario.sh"
+[ $# = 0 ] || bad_usage "unexpected argument '$1': use --nodes COUNT, --config FILE or --secret-file FILE"
 
 faults() {
     for node in $all_nodes; do

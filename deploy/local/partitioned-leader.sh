@@ -3,6 +3,7 @@
 #
 # Guarantee: only the majority grants locks, and a lock from before the partition stays with its holder.
 . "$(dirname "$0")/lib/scenario.sh"
+[ $# = 0 ] || bad_usage "unexpected argument '$1': use --nodes COUNT, --config FILE or --secret-file FILE"
 
 current_leader() { leasehold cluster status -o json | field leader | grep .; }
 

@@ -5,6 +5,7 @@
 #
 # Guarantee: no single fault breaks a lock.
 . "$(dirname "$0")/lib/scenario.sh"
+[ $# -le 2 ] || bad_usage "unexpected argument '$3': options come before SECONDS and SEED"
 seconds=${1:-30} seed=${2:-$RANDOM}
 [[ $seconds$seed =~ ^[0-9]+$ ]] || bad_usage "SECONDS and SEED must be whole numbers"
 

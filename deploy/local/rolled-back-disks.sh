@@ -4,6 +4,7 @@
 # This scenario FAILS, and shows what a violation looks like. Leasehold's guarantees require that a majority of disks
 # keeps its synced data. Here that majority forgets several seconds of grants and releases.
 . "$(dirname "$0")/lib/scenario.sh"
+[ $# = 0 ] || bad_usage "unexpected argument '$1': use --nodes COUNT, --config FILE or --secret-file FILE"
 majority=$(seq -s ' ' $((nodes / 2 + 1)))
 
 faults() {
