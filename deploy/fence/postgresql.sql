@@ -27,13 +27,24 @@ BEGIN
     strings_and_comments CONSTANT text := $re$'[^']*'|[-][-][^\n]*|/[*]([^*]|[*]+[^*/])*[*]+/$re$;
     only_calls CONSTANT text := $re$^\s*select(\s*[*]\s*from)?(\s*((\w+|"[^"]+")[.])?"?leasehold_fence"?$re$
       || $re$\s*[(]([^();]|[(][^();]*[)])*[)](::\w+)?\s*(as\s+)?(\w+|"[^"]+")?\s*,?)+[\s;]*\Z$re$;
+    -- SQL's EXECUTE with the name of its statement, and what precedes that statement in PREPARE.
+    only_execute CONSTANT text := $re$(?i)^\s*execute\s+(\w+|"[^"]+")[^;]*[\s;]*\Z$re$;
+    prepare_as CONSTANT text := $re$(?i)^\s*prepare\s+(\w+|"[^"]+")\s*([(]([^()]|[(][^()]*[)])*[)])?\s*as\M$re$;
+    query text;
+    prepared_name text;
   BEGIN
     -- With autocommit, the row would be unlocked before the caller reads or writes anything. A function cannot see
     -- whether BEGIN was sent, so it records this statement's time, and leasehold_fence_committed rejects a commit that
     -- no other statement precedes. A transaction that has already written, or a statement that does more, such as an
     -- UPDATE or a whole transaction in one string, has work that the call protects.
     IF txid_current_if_assigned() IS NULL THEN
-      IF regexp_replace(current_query(), strings_and_comments, ' ', 'g') ~* only_calls THEN
+      query := regexp_replace(current_query(), strings_and_comments, ' ', 'g');
+      prepared_name := substring(query FROM only_execute);
+      IF prepared_name IS NOT NULL THEN
+        SELECT regexp_replace(regexp_replace(statement, strings_and_comments, ' ', 'g'), prepare_as, '') INTO query
+          FROM pg_prepared_statements WHERE name = (parse_ident(prepared_name))[1];
+      END IF;
+      IF query ~* only_calls THEN
         PERFORM set_config('leasehold.lone_call_at', extract(epoch FROM statement_timestamp())::text, true);
         -- After SET CONSTRAINTS ALL IMMEDIATE, the trigger would run in this statement, and mistake that for the commit.
         SET CONSTRAINTS leasehold_fence_committed DEFERRED;

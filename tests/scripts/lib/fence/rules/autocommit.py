@@ -52,6 +52,26 @@ def every_spelling_of_a_lone_call_fails(server: Server, name: str) -> None:
         assert_needs_transaction(db, db.fence_sql, level, 100)
 
 
+def execute_counts_as_its_prepared_statement(server: Server, name: str) -> None:
+    """A pooler does not keep the statements that SQL prepares."""
+    if server.kind != "postgresql":
+        return
+    db = install_with_counter(server, name)
+    for prepared, statement in [
+        (f"plain AS {CALL}", "EXECUTE plain"),
+        ("Typed(text, numeric(20)) AS SELECT leasehold_fence($1, $2::bigint);", "execute TYPED ('it''s; a name', 100); -- traced"),
+        (f'"Quoted name" AS {CALL}', '/* app */ EXECUTE "Quoted name"'),
+    ]:
+        db.sql(f"PREPARE {prepared}")
+        assert_needs_transaction(db, statement)
+        with db.transaction():
+            db.sql(statement)
+    db.sql(f"PREPARE deposit AS {INCREMENT} WHERE leasehold_fence('account', 100) > 0")
+    for statement in ["EXECUTE deposit", f"EXECUTE plain; {INCREMENT}"]:
+        db.sql(statement)
+    assert db.sql("SELECT n FROM counter") == 2
+
+
 def statement_that_does_more_than_the_call_succeeds(server: Server, name: str) -> None:
     if server.dialect != "postgresql":
         return
@@ -136,6 +156,7 @@ def immediate_constraints_reject_no_transaction(server: Server, name: str) -> No
 RULES = [
     call_without_a_transaction_fails,
     every_spelling_of_a_lone_call_fails,
+    execute_counts_as_its_prepared_statement,
     statement_that_does_more_than_the_call_succeeds,
     pipeline_is_a_transaction,
     postgres_js_gets_the_error_before_the_result,
