@@ -3,8 +3,8 @@
 --
 --   CALL leasehold_fence('account', TOKEN);
 --
--- Every user that calls it needs EXECUTE on the database. Remove old rows only with leasehold_fence_cleanup: this file
--- has no trigger, so after a plain DELETE the fence would accept stale tokens. mysql.sql adds that trigger.
+-- Every user that calls it needs EXECUTE on the database. Remove old rows with leasehold_fence_cleanup. A plain DELETE
+-- fails, unless mysql.sql has added the trigger that records the deleted tokens.
 --
 -- Empty lines separate the statements. The command-line client needs its --delimiter option, as the manual shows.
 --
@@ -91,6 +91,10 @@ BEGIN
   IF highest > 0 THEN
     SELECT COUNT(*) INTO is_visible FROM leasehold_fences WHERE name = lock_name AND token = highest AND call_id = last_call;
   ELSE
+    BEGIN
+      DECLARE CONTINUE HANDLER FOR 1146 DO 0;
+      INSERT INTO leasehold_fence_delete_guard (name) VALUES (lock_name);
+    END;
     -- The lock may have had a row that was deleted. Locking a missing bucket would lock its neighbors, too.
     INSERT INTO leasehold_fence_buckets (id) VALUES (bucket);
     SELECT token, deletions INTO highest, latest_deletions FROM leasehold_fence_buckets WHERE id = bucket LOCK IN SHARE MODE;
@@ -155,9 +159,41 @@ BEGIN
     SELECT MAX(token) INTO old_token FROM leasehold_fences WHERE name = old_name AND used_at < used_before FOR UPDATE SKIP LOCKED;
     IF has_bucket AND old_token IS NOT NULL THEN
       UPDATE leasehold_fence_buckets SET token = GREATEST(token, old_token), deletions = deletions + 1 WHERE id = bucket;
+      BEGIN
+        DECLARE CONTINUE HANDLER FOR 1146 DO 0;
+        DELETE FROM leasehold_fence_delete_guard WHERE name = old_name;
+      END;
       DELETE FROM leasehold_fences WHERE name = old_name;
     END IF;
     FETCH old_names INTO old_name;
   END WHILE;
   COMMIT;
 END;
+
+DROP PROCEDURE IF EXISTS leasehold_fence_guard;
+
+-- Without a trigger, a plain DELETE would forget tokens, so a foreign key refers to every row (error 1451). With one,
+-- there is no guard, and the procedures ignore that the table is missing (error 1146). This step comes after them, so
+-- that calls guard their own rows while it guards the older ones.
+CREATE PROCEDURE leasehold_fence_guard() SQL SECURITY INVOKER
+BEGIN
+  IF EXISTS (
+    SELECT 1 FROM information_schema.triggers
+      WHERE trigger_schema = DATABASE() AND trigger_name IN ('leasehold_fence_deleted', 'leasehold_fence_installing')
+  ) THEN
+    DROP TABLE IF EXISTS leasehold_fence_delete_guard;
+  ELSE
+    CREATE TABLE IF NOT EXISTS leasehold_fence_delete_guard (
+      name VARBINARY(2048) PRIMARY KEY,
+      CONSTRAINT use_leasehold_fence_cleanup FOREIGN KEY (name) REFERENCES leasehold_fences (name)
+    ) ENGINE = InnoDB;
+    -- At this level, the statement locks only the rows that it guards.
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+    INSERT IGNORE INTO leasehold_fence_delete_guard (name)
+      SELECT name FROM leasehold_fences WHERE name NOT IN (SELECT name FROM leasehold_fence_delete_guard);
+  END IF;
+END;
+
+CALL leasehold_fence_guard();
+
+DROP PROCEDURE leasehold_fence_guard;

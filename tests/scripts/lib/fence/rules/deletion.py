@@ -31,6 +31,18 @@ def plain_delete_readmits_no_stale_token(server: Server, name: str) -> None:
         assert [admits(second, "old", other) for other in [token - 1, token]] == [False, True]
 
 
+def plain_delete_fails_without_the_trigger(server: Server, name: str) -> None:
+    if server.dialect != "mysql":
+        return
+    db, _ = install(server, name)
+    # First the lock has no row, and then the cleanup has deleted it.
+    for token in [100, 101]:
+        assert admits(db, "account", token)
+        assert_fails(db, "use_leasehold_fence_cleanup", "DELETE FROM leasehold_fences")
+        assert_fences(db, token)
+        db.sql(server.cleanup_sql(FUTURE))
+
+
 def truncate_forgets_no_token(server: Server, name: str) -> None:
     db, _ = install(server, name)
     assert_truncate_forgets_nothing(db, 200)
@@ -79,7 +91,8 @@ def documented_reset_admits_low_tokens(server: Server, name: str) -> None:
     """Tests need that if their fake starts at the token 1 again."""
     db, _ = install(server, name)
     assert_fences(db, 200)
-    for table in tables(server):
+    db.sql(server.cleanup_sql(FUTURE))
+    for table in tables(server)[1:]:
         db.sql(f"DELETE FROM {table}")
     assert_fences(db, 100)
 
@@ -150,6 +163,7 @@ def traffic_beside_a_cleanup_never_fails(server: Server, name: str) -> None:
 
 RULES = [
     plain_delete_readmits_no_stale_token,
+    plain_delete_fails_without_the_trigger,
     truncate_forgets_no_token,
     truncate_beside_other_transactions_forgets_no_token,
     documented_reset_admits_low_tokens,

@@ -7,7 +7,8 @@ import subprocess
 from zoo.chaos import ROOT
 
 from ..databases import FILES, OWNER, Database, Server
-from .steps import FUTURE, admits, assert_fences, assert_needs_transaction, assert_truncate_forgets_nothing, install, install_trigger
+from .steps import FUTURE, admits, assert_fails, assert_fences, assert_needs_transaction, assert_truncate_forgets_nothing
+from .steps import install, install_trigger
 
 RELEASE_0_4_0 = "42da7c9d"
 DELETE_ALL = "DELETE FROM leasehold_fences"
@@ -137,6 +138,8 @@ def upgrade_from_each_release_keeps_all_tokens(server: Server, name: str) -> Non
         db.sql(deletion)
         assert admits(db, "account", 200)
         server.install(database, installer)
+        if is_owners_file:
+            assert_fails(db, "use_leasehold_fence_cleanup", DELETE_ALL)
         assert not admits(db, "deleted", 99) and not admits(db, "account", 199)
         assert_fences(db, 201)
         # mysql-owner.sql leaves an old trigger, which keeps working until mysql.sql replaces it.
