@@ -121,7 +121,7 @@ struct Supervisor<'a> {
     shares_terminal: bool,
     clock: Clock,
     margins: SignalMargins,
-    /// The lease deadline that was last sent to the reaper.
+    /// The latest lease deadline. The reaper gets [`Self::reaper_deadline`].
     deadline: Moment,
     process_group: Option<Pid>,
     exit_code: Option<u8>,
@@ -183,7 +183,8 @@ impl<'a> Supervisor<'a> {
     ) -> io::Result<Child> {
         let wrapper_group = self.terminal.as_ref().and_then(Terminal::interactive_group);
         self.shares_terminal = wrapper_group.is_some();
-        let mut reaper = ReaperArgs::command(reaper_ends, self.deadline, self.margins, wrapper_group, command)?;
+        let mut reaper =
+            ReaperArgs::command(reaper_ends, self.reaper_deadline(), self.margins, wrapper_group, command)?;
         for (name, value) in &environment.0 {
             match value {
                 Some(value) => reaper.env(name, value),
@@ -207,6 +208,10 @@ impl<'a> Supervisor<'a> {
             }
             Report::Stopped(stop_signal) => self.handle_command_stopped(stop_signal),
             Report::StopReceived => self.stops_in_flight = self.stops_in_flight.saturating_sub(1),
+            // The reaper cannot distinguish the end of the maximum hold from that of the lease.
+            Report::LeaseExpiring if self.passed_max_hold(self.clock.now()).is_some() => {
+                self.check_max_hold(self.clock.now())
+            }
             Report::LeaseExpiring => self.handle_lease_expiring(),
             Report::Exited(code) => {
                 self.exit_code = Some(code);
@@ -262,11 +267,19 @@ impl<'a> Supervisor<'a> {
         self.to_reaper.send(&Instruction::Signal(signal));
     }
 
+    /// Returns the lease deadline, or an earlier one at which the reaper sends SIGTERM as the maximum hold passes. The
+    /// limit then applies even while this process is suspended.
+    fn reaper_deadline(&self) -> Moment {
+        let limit =
+            self.held_locks.max_hold.map(|max_hold| self.started_at.after(max_hold).after(self.margins.sigterm));
+        limit.map_or(self.deadline, |limit| limit.min(self.deadline))
+    }
+
     fn update_deadline(&mut self) {
         let now = self.clock.now();
         if !self.is_deadline_final {
             self.deadline = now.after(self.held_locks.guard.deadline_left());
-            self.to_reaper.send(&Instruction::Deadline(self.deadline));
+            self.to_reaper.send(&Instruction::Deadline(self.reaper_deadline()));
             self.check_max_hold(now);
         }
         if self.deadline.since(now) <= self.margins.sigkill / 2 {
@@ -279,12 +292,15 @@ impl<'a> Supervisor<'a> {
     /// The lease is not in danger, so the command gets as long to stop as when the lease is about to expire. The
     /// lease is still renewed, so a process that cannot be killed keeps the lock.
     fn check_max_hold(&mut self, now: Moment) {
-        let passed = self.held_locks.max_hold.filter(|max_hold| now.since(self.started_at) >= *max_hold);
-        if let Some(max_hold) = passed.filter(|_| self.loss_reason.is_none()) {
+        if let Some(max_hold) = self.passed_max_hold(now).filter(|_| self.loss_reason.is_none()) {
             let SignalMargins { sigterm, sigkill } = self.margins;
             self.to_reaper.send(&Instruction::Terminate(sigterm.saturating_sub(sigkill)));
             self.record_loss(format!("its maximum hold of {} has passed", format_duration(max_hold)));
         }
+    }
+
+    fn passed_max_hold(&self, now: Moment) -> Option<Duration> {
+        self.held_locks.max_hold.filter(|max_hold| now.since(self.started_at) >= *max_hold)
     }
 
     fn handle_loss(&mut self, loss: &Loss) {
@@ -302,7 +318,7 @@ impl<'a> Supervisor<'a> {
         let is_partial = !lost.is_empty() && lost.len() < self.held_locks.guard.grants().len();
         let prefix = if is_partial { format!("{}: ", sanitize(&lost.join(", "))) } else { String::new() };
         self.deadline = self.deadline.min(self.clock.now().after(grace + self.margins.sigkill));
-        self.to_reaper.send(&Instruction::Deadline(self.deadline));
+        self.to_reaper.send(&Instruction::Deadline(self.reaper_deadline()));
         self.to_reaper.send(&Instruction::Terminate(grace));
         self.record_loss(format!("{prefix}{}", loss_reason_text(loss)));
     }

@@ -119,6 +119,19 @@ fn only_sigterm_is_forwarded_to_command_alone() {
 }
 
 #[test]
+fn max_hold_stops_command_while_the_wrapper_is_suspended() {
+    let cluster = Cluster::start();
+    let arguments = ["lock", "a", "--ttl", "1h", "--max-hold", "3s", "--", "sh", "-c", SIGNAL_TRAP_SCRIPT];
+    let mut process = BackgroundProcess::start(&mut cluster.command(arguments));
+    assert_eq!(process.read_line(), "ready");
+    process.signal(Signal::STOP);
+    assert_eq!(process.read_line(), "told");
+    process.signal(Signal::CONT);
+    assert_fails(process.wait(), 76, "lost a: its maximum hold of 3s has passed");
+    assert_eq!(cluster.holder_count("a"), 0);
+}
+
+#[test]
 fn max_hold_stops_command_and_exits_76() {
     let cluster = Cluster::start();
     // The second command needs SIGKILL. Both outlive their TTL first.
