@@ -26,8 +26,8 @@ pub struct StopCheck {
     node: Option<u64>,
     reserves: bool,
     queue: StopQueue,
-    /// Why this client cannot use the queue. It must still be possible to restart its nodes.
-    pub queue_rejection: Option<String>,
+    /// Why the cluster has rejected this check's use of the queue.
+    queue_rejection: Option<String>,
     /// Since when the node to be stopped has responded without a leader.
     cut_off_since: Option<Moment>,
     endpoints: EndpointCheck,
@@ -76,6 +76,7 @@ impl StopCheck {
         self.cut_off_since = is_cut_off.then(|| self.cut_off_since.unwrap_or_else(|| self.options.clock.now()));
         let updated = self.update_queue(node, is_claim, status.level).await;
         let is_queued = updated.is_ok();
+        let may_skip_queue = self.may_skip_queue(&status, self.options.clock.now());
         let stopping = match updated {
             Ok(stopping) => stopping,
             Err(_) if !is_claim || !is_voter => return Ok(alone),
@@ -84,22 +85,34 @@ impl StopCheck {
                     format!("format level 1 allows one approval at a time, and that of node {other} still counts");
                 return Ok((Verdict::NeededForQuorum, format!("node {node} cannot stop yet: {cause}")));
             }
-            Err(QueueError::Unavailable(reason)) if !self.may_skip_queue(&status, self.options.clock.now()) => {
+            Err(_) if may_skip_queue => StoppingNodes::default(),
+            Err(QueueError::Unavailable(reason)) => {
                 let causes =
                     [reason.as_str()].into_iter().chain(status.nodes.iter().filter_map(super::reported_problem));
                 let causes = causes.collect::<Vec<_>>().join("; ");
-                let reason = format!("unavailable: cannot check whether other nodes are about to stop: {causes}");
+                let advice =
+                    if is_cut_off && !self.reserves { ". Add --wait 1m to outlast their approvals" } else { "" };
+                let reason =
+                    format!("unavailable: cannot check whether other nodes are about to stop: {causes}{advice}");
                 return Ok((Verdict::Unavailable, reason));
             }
-            Err(QueueError::Unavailable(reason) | QueueError::Rejected(reason)) => {
-                self.queue_rejection = Some(reason);
-                StoppingNodes::default()
+            Err(QueueError::Rejected(reason)) => {
+                let advice = "Use a credential for the namespace \"leasehold\"";
+                let reason =
+                    format!("unavailable: cannot check whether other nodes are about to stop: {reason}. {advice}");
+                return Ok((Verdict::Unavailable, reason));
             }
         };
         // Read the status after the queue, so that a node that stops in between shows up in at least one of them.
         let checked = check_can_stop(&fetch_status(&self.options).await?, node, &stopping)?;
         Ok(match checked.0 {
             Verdict::Safe if !is_claim => alone,
+            // Other commands would not count this approval.
+            Verdict::Safe if !may_skip_queue && self.queue_rejection.is_some() => {
+                let rejection = self.queue_rejection.as_deref().unwrap_or_default();
+                let advice = "Without --wait, the command reserves nothing: run it for one node at a time";
+                (Verdict::Unavailable, format!("unavailable: the stop could not be reserved: {rejection}. {advice}"))
+            }
             // Between distant sites the check takes seconds, which must not shorten the approval.
             Verdict::Safe if is_queued && !matches!(self.queue.renew().await, Ok(true)) => {
                 (Verdict::Unavailable, "unavailable: the stop could not be reserved".to_owned())
@@ -118,20 +131,21 @@ impl StopCheck {
         self.node.filter(|node| self.endpoints.depends_on(*node))
     }
 
-    /// Returns whether waiting for the queue would only block the remedy.
+    /// Returns whether no other approval can matter, so that waiting for the queue would only block the remedy.
     fn may_skip_queue(&self, status: &StatusResponse, now: Moment) -> bool {
         match self.cut_off_since {
             // By then, every approval that relied on this node has expired.
-            Some(since) => !self.reserves || now.since(since) >= RESERVATION_TTL,
+            Some(since) => now.since(since) >= RESERVATION_TTL,
             // The cluster grants no locks at all, for example after a restore.
             None => status.leader.is_some() && !status.trouble.is_empty(),
         }
     }
 
     async fn update_queue(&mut self, node: u64, is_claim: bool, level: u32) -> Result<StoppingNodes, QueueError> {
+        self.queue_rejection = None;
         if self.reserves {
             match self.queue.enter(node, is_claim, level).await {
-                // A client that may only read still counts the approvals of others.
+                // A stop hook that may only read must still wait for the approvals of others.
                 Err(QueueError::Rejected(reason)) => self.queue_rejection = Some(reason),
                 entered => entered?,
             }
@@ -239,6 +253,8 @@ mod tests {
         check.cut_off_since = Some(now);
         assert!(!check.may_skip_queue(&status, now.after(RESERVATION_TTL / 2)));
         assert!(check.may_skip_queue(&status, now.after(RESERVATION_TTL)));
+        check.reserves = false;
+        assert!(!check.may_skip_queue(&status, now), "a single check cannot outlast an approval");
     }
 
     #[test]

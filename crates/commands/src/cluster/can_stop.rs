@@ -15,8 +15,9 @@ use serde::Serialize;
 use super::health::{POLL_INTERVAL, explain_outage};
 
 pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it, or the other nodes do \
-     not respond at their addresses in --endpoints; 69 if the cluster is unreachable or has no quorum; 65 if the node \
-     is unknown or a token is required.\n\nWith --wait, concurrent commands take turns through the lock \"stopping\" \
+     not respond at their addresses in --endpoints; 69 if the cluster is unreachable or has no quorum, or if other \
+     stops cannot be ruled out; 65 if the node is unknown or a token is required.\n\nWith --wait, \
+     concurrent commands take turns through the lock \"stopping\" \
      in the namespace \"leasehold\": stop the node within 15s. The wait fails at once in a cluster of fewer than \
      three nodes, and after 20s in which there is no quorum or all remaining nodes are waiting to stop.";
 
@@ -90,9 +91,6 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     endpoints.print_unknown_addresses();
     for problem in endpoints.problems.iter().filter(|problem| !reason.contains(*problem)) {
         output::print_notice(&format!("leasehold: {problem}"));
-    }
-    if let Some(rejection) = &check.queue_rejection {
-        output::print_notice(&format!("leasehold: cannot check whether other nodes are about to stop: {rejection}"));
     }
     match args.output.output {
         Format::Json => output::print_json(&CanStopJson { can_stop: verdict == Verdict::Safe, reason: &reason })?,

@@ -128,6 +128,36 @@ fn single_node_is_healthy_but_cannot_stop_and_both_checks_need_token() {
 }
 
 #[test]
+fn can_stop_approves_nothing_that_its_token_cannot_check_or_reserve() {
+    let directory = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: String| {
+        let path = directory.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    };
+    let secret = write("secret", run(leasehold().arg("secret")).stdout);
+    let cluster = Cluster::start_secured(3, &secret);
+    let ca = write("ca.pem", cluster.run(["secret", "ca", &secret]).stdout);
+    assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
+    for (name, role, namespace, wait, code, text) in [
+        ("team", "use", "billing", "0s", 69, "Use a credential for the namespace"),
+        ("reader", "read", "leasehold", "1ms", 69, "the stop could not be reserved"),
+        ("monitor", "read", "leasehold", "0s", 0, "can stop"),
+        ("operator", "use", "leasehold", "30s", 0, "can stop"),
+    ] {
+        let token =
+            write(name, cluster.run(["access", "grant", name, "--role", role, "--namespace", namespace]).stdout);
+        eventually(text, || {
+            let mut command = cluster.command(["cluster", "can-stop", "2", "--wait", wait]);
+            let checked =
+                run(command.args(["--tls-ca", &ca, "--token-file", &token]).env_remove("LEASEHOLD_SECRET_FILE"));
+            assert!(checked.code != 0 || code == 0, "{name}: {checked:?}");
+            checked.code == code && checked.stdout.contains(text)
+        });
+    }
+}
+
+#[test]
 fn grace_period_of_a_cluster_that_was_never_restored_is_not_reported_as_over() {
     let mut cluster = Cluster::start_with_flags(&[]);
     assert_fails(cluster.run(["cluster", "shorten-grace-period", "0s"]), 65, "was not restored");
