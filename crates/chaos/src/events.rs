@@ -45,11 +45,6 @@ pub(super) enum Event {
         api: String,
         port: u16,
     },
-    /// Has the token or, for a hold, the request.
-    Releasing {
-        token: Option<u64>,
-        request: Option<String>,
-    },
     Released {
         token: u64,
     },
@@ -96,7 +91,7 @@ pub(super) fn record(
             raise(&mut timeline.groups.get_mut(id).min_hold, min_hold_ms);
             let hold = timeline.hold_mut(token, now).filter(|hold| hold.group.is_none())?;
             (hold.namespace, hold.lock, hold.group) = (namespace, lock, Some(id));
-            (hold.request, hold.is_shared, hold.slot) = (request, shared, slot);
+            (hold.is_shared, hold.slot) = (shared, slot);
             count_grant(timeline, token, now)?;
         }
         Event::Delivered { token, ttl_ms, api, port } => {
@@ -104,12 +99,6 @@ pub(super) fn record(
             let hold = timeline.hold_mut(token, now).filter(|hold| hold.delivered.is_none())?;
             (hold.delivered, hold.ttl) = (Some((find_requester(&api, port)?, now)), Duration::from_millis(ttl_ms));
             count_grant(timeline, token, now)?;
-        }
-        Event::Releasing { token, request } => {
-            let stale = timeline.stale_leaders_mut().find(|stale| stale.uninformed_until > Some(now))?.token;
-            let hold = timeline.holds.get(&stale)?;
-            let copy = hold.copy().filter(|_| token == Some(stale) || request.as_ref() == Some(&hold.request))?;
-            timeline.count_rejection(copy, |_, token| token == stale)?;
         }
         Event::Released { token } => {
             end_hold(timeline, token, now)?;

@@ -151,8 +151,6 @@ impl Injector<'_> {
             self.cluster.wait_for_leader(self.dialer).await?;
         }
         self.end_fault();
-        self.recorder
-            .update(|timeline, _| timeline.stale_leaders_mut().for_each(|stale| stale.uninformed_until = None));
         self.set(Conditions::heal);
         Ok(())
     }

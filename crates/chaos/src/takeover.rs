@@ -178,14 +178,6 @@ impl Injector<'_> {
             .update(|timeline, now| holds.iter().for_each(|token| _ = count_takeover(timeline, now, &victim, *token)));
         self.end_fault();
         self.set(|conditions| conditions.isolated_copy = None);
-        if victim.is_uninformed {
-            recorder.update(|timeline, _| {
-                if let Some(stale) = timeline.stale_leaders_mut().find(|stale| stale.token == hold.token) {
-                    // A client renews after a third of the TTL, so it has more than another third left.
-                    stale.uninformed_until = Some(victim.frozen_at + hold.ttl / 3);
-                }
-            });
-        }
         if is_forced && victim.frozen.resume_except(hold.holder().and_then(|holder| holder.process)) {
             sleep_precisely(work.min(WORKER_HEAD_START)).await;
         }

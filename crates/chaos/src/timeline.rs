@@ -27,7 +27,6 @@ const LINES_PER_COPY_MAX: usize = 20_000;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Hold {
     pub(super) token: u64,
-    pub(super) request: String,
     pub(super) namespace: String,
     pub(super) lock: String,
     /// `None` until the lock's name is known. A follower can send a grant before it has applied it.
@@ -141,17 +140,8 @@ pub(super) struct CopyRecord {
     pub(super) omitted_lines: u64,
     /// When the copy last received or released a lock.
     pub(super) last_progress: Duration,
-    /// The copy's last run as a stale leader, until its rejection has been counted.
-    pub(super) stale_leader: Option<StaleLeader>,
-}
-
-/// A leader that runs although another has taken over its lock.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct StaleLeader {
-    pub(super) token: u64,
-    /// Until this time, neither the cluster nor its own clock can reveal the loss to it. If it releases the lock by
-    /// then, its storage has rejected it.
-    pub(super) uninformed_until: Option<Duration>,
+    /// The token with which the copy last led after a takeover, until its rejection has been counted.
+    pub(super) stale_leader: Option<u64>,
 }
 
 impl CopyRecord {
@@ -245,28 +235,19 @@ impl Timeline {
         group.stale_holders += u64::from(has_run);
         group.leader_takeovers += u64::from(group.is_leader());
         if has_run && group.is_leader() {
-            self.copies[copy].stale_leader = Some(StaleLeader { token, uninformed_until: None });
+            self.copies[copy].stale_leader = Some(token);
         }
         Some(())
-    }
-
-    pub(super) fn stale_leaders_mut(&mut self) -> impl Iterator<Item = &mut StaleLeader> {
-        self.copies.iter_mut().filter_map(|copy| copy.stale_leader.as_mut())
     }
 
     /// Counts a line of a copy's output if it shows that the fence has rejected a stale leader. Once several groups
     /// have had takeovers, the error may be about any of them, so the line must also have the token.
     pub(super) fn count_fence_error(&mut self, copy: usize, line: &str) -> Option<()> {
-        self.count_rejection(copy, |timeline, token| {
-            let groups = timeline.groups.iter().filter(|(_, group)| group.takeovers > 0);
-            line.contains(FENCE_ERROR) && (groups.count() == 1 || line.contains(&token.to_string()))
-        })
-    }
-
-    /// Counts the rejection of the copy's stale token, at most once.
-    pub(super) fn count_rejection(&mut self, copy: usize, is_rejected: impl Fn(&Self, u64) -> bool) -> Option<()> {
-        let token =
-            self.copies[copy].stale_leader.map(|stale| stale.token).filter(|token| is_rejected(self, *token))?;
+        let token = self.copies[copy].stale_leader.filter(|_| line.contains(FENCE_ERROR))?;
+        let groups = self.groups.iter().filter(|(_, group)| group.takeovers > 0);
+        if groups.count() != 1 && !line.contains(&token.to_string()) {
+            return None;
+        }
         self.copies[copy].stale_leader = None;
         self.groups.get_mut(self.holds.get(&token)?.group?).rejections += 1;
         Some(())

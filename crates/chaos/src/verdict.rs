@@ -194,7 +194,7 @@ impl<'a> Run<'a> {
             };
             format!(
                 "it is {mostly}held until a fault, so its holders may have been idle. A takeover counts if the stale holder \
-                 prints \"{FENCE_ERROR}\"{token}, or releases the lock before the cluster reports the loss, and {} of {} \
+                 prints \"{FENCE_ERROR}\"{token}, and {} of {} \
                  did. For this test, make the holder work continuously, for example with a job every 100 ms, fence the \
                  job, and print the fence's error. Or acquire and release the lock for each job{longer}",
                 group.rejections, group.stale_holders
@@ -248,7 +248,6 @@ mod tests {
 
     use super::*;
     use crate::plan::FREEZE_HOLDER;
-    use crate::timeline::StaleLeader;
 
     const fn at(seconds: u64) -> Duration {
         Duration::from_secs(seconds)
@@ -331,7 +330,7 @@ mod tests {
                 timeline.log(59_000, "lost", json!({ "token": token }));
                 let leader = timeline.groups.get_mut(timeline.holds[&token].group.unwrap());
                 (leader.takeovers, leader.stale_holders) = (leader.takeovers + 1, leader.stale_holders + 1);
-                timeline.copies[1].stale_leader = Some(StaleLeader { token, uninformed_until: None });
+                timeline.copies[1].stale_leader = Some(token);
                 for _ in 0..2 {
                     timeline.count_fence_error(printing_copy, &line.replace('#', &token.to_string()));
                 }
@@ -412,27 +411,6 @@ mod tests {
                 outcome == expected && (expected == Outcome::Passed || reason.contains("of jobs")),
                 "{name}: {reason}"
             );
-        }
-    }
-
-    #[test]
-    fn release_counts_only_while_the_stale_leader_cannot_know_of_its_loss() {
-        for (uninformed_until, at, release, rejections) in [
-            (Some(70), 69_000, json!({ "token": 100 }), 1),
-            (Some(70), 69_000, json!({ "request": "leader" }), 1),
-            (Some(70), 69_000, json!({ "token": 1 }), 0),
-            (Some(70), 69_000, json!({ "request": "another" }), 0),
-            (Some(70), 70_000, json!({ "token": 100 }), 0),
-            (None, 69_000, json!({ "token": 100 }), 0),
-        ] {
-            let mut timeline = ordinary_run();
-            timeline.grant(59_000, 1, "jobs", 100);
-            timeline.log(59_000, "lost", json!({ "token": 100 }));
-            timeline.holds.get_mut(&100).unwrap().request = "leader".to_owned();
-            let uninformed_until = uninformed_until.map(Duration::from_secs);
-            timeline.copies[1].stale_leader = Some(StaleLeader { token: 100, uninformed_until });
-            (0..2).for_each(|_| timeline.log(at, "releasing", release.clone()));
-            assert_eq!(timeline.groups.get(timeline.holds[&100].group.unwrap()).rejections, rejections, "{release}");
         }
     }
 

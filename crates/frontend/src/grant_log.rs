@@ -1,9 +1,7 @@
 //! Logs every request for a lock, its wait, its grant, its delivery and its end at the trace level. `leasehold chaos`
 //! builds its timeline from these lines.
 
-use leasehold_state_machine::{
-    Acquire, Deadlock, Event, EventKind, GrantOutcome, GrantedLock, HeldLock, LossReason, Mode, RequestId, Wait,
-};
+use leasehold_state_machine::{Acquire, Deadlock, Event, EventKind, GrantOutcome, GrantedLock, LossReason, Mode, Wait};
 use tracing::{Level, trace};
 
 use crate::auth::ClientContext;
@@ -54,18 +52,6 @@ pub(crate) fn log_denial(namespace: &str, lock: &str, client: &ClientContext) {
     let (api, port) = api_and_port(client);
     let request = format_args!("{port} {lock}");
     trace!(target: GRANT_LOG_TARGET, %request, namespace, lock, lock_delay_ms = 0, is_try = true, api, port, "requested");
-}
-
-/// Logs a request to release locks, which may have been lost already.
-pub(crate) fn log_release(locks: &[HeldLock]) {
-    if tracing::enabled!(target: GRANT_LOG_TARGET, Level::TRACE) {
-        locks.iter().for_each(|lock| trace!(target: GRANT_LOG_TARGET, token = lock.token.0, "releasing"));
-    }
-}
-
-/// Like [`log_release`], for a hold.
-pub(crate) fn log_end_hold(request: RequestId) {
-    trace!(target: GRANT_LOG_TARGET, %request, "releasing");
 }
 
 pub(crate) fn log_deadlock(deadlock: &Deadlock) {

@@ -339,7 +339,6 @@ impl CallHandler {
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
         let request = validate::hold_id(&message.id)?;
         self.admit_end(request, client)?;
-        grant_log::log_end_hold(request);
         let exit_status = recordable_exit_status(message.exit_status, || self.node.state().level());
         Ok(Operation::EndHold(EndHold { request, exit_status }))
     }

@@ -136,7 +136,6 @@ impl CallHandler {
         let has_lock_list = !message.locks.is_empty();
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let locks = validate::release_request(&message)?;
-        crate::grant_log::log_release(&locks);
         let state = self.node.state();
         self.count_call(&state, client, Role::Use, &namespace, locks.iter().map(|lock| &*lock.name));
         let targets = ReleaseTargets::new(&locks, &state);
