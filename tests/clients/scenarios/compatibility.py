@@ -29,6 +29,9 @@ async def across_versions(trial: Trial, released_server: bool) -> None:
             failed = await driver.run(trial.unique("failed"))
             await failed.finish("threw", how="throw")
             await until_free(cluster, failed.lock)
+            succeeded = await driver.run(trial.unique("succeeded"))
+            await succeeded.finish()
+            await until_free(cluster, succeeded.lock)
 
 
 async def min_hold_on_older_cluster(trial: Trial) -> None:

@@ -34,7 +34,7 @@ async def require_status(cluster: Cluster, hold: Handle, status: int | None) -> 
     await until_free(cluster, hold.lock)
     entries = (await cluster.call("history", name=hold.lock))["entries"]
     [entry] = [entry for entry in entries if entry["token"] == str(hold.token)]
-    require(entry["reason"] not in ("expired", "force_released"), f"the lock was not released: {entry}")
+    require(entry["reason"] == "released", f"the lock was not released: {entry}")
     require_equal(entry.get("exit_status"), status)
 
 

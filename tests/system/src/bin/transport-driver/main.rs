@@ -254,7 +254,13 @@ impl Handle {
                 drop(self.guard.take());
                 println!("{name} done lost");
             }
-            ("finish", ["return"]) => drop(spawn_local(async move { handle.release("done").await })),
+            ("finish", ["return"]) => {
+                // A guard cannot see that the work has succeeded, so the application reports it.
+                if let Some(AnyGuard::Plain(guard)) = self.guard.borrow_mut().as_mut() {
+                    guard.set_exit_status(0);
+                }
+                spawn_local(async move { handle.release("done").await });
+            }
             ("finish", ["throw"]) => {
                 let guard = self.guard.take();
                 let _panic = catch_unwind(AssertUnwindSafe(move || {

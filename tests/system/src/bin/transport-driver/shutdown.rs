@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::Result;
-use leasehold_client::{Client, Error, MultiGuard};
+use leasehold_client::{Client, Error, Loss, MultiGuard};
 use tokio::runtime::Builder;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{Mutex, watch};
@@ -70,13 +70,16 @@ impl Shutdown {
         if has_hook {
             self.hooks.borrow_mut().push((handle.to_owned(), lock.clone()));
         }
-        let guard = match client.lock(lock).own_lease().ttl(LEADER_TTL).acquire().await {
+        let mut guard = match client.locks([lock]).own_lease().ttl(LEADER_TTL).acquire().await {
             Err(Error::Closed) if has_hook => return Ok(()),
             result => result?,
         };
-        println!("{handle} held {}", guard.token());
-        guard.lost().await;
-        println!("{handle} stopped {}", guard.token());
+        let token = guard.grants()[0].token;
+        println!("{handle} held {token}");
+        if guard.lost().await == Loss::Closed {
+            guard.set_exit_status(0);
+        }
+        println!("{handle} stopped {token}");
         Ok(())
     }
 
