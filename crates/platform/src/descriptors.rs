@@ -65,7 +65,8 @@ impl Supply {
 }
 
 /// Returns how many descriptors of the reserve one listener may borrow. The gRPC, HTTP and Redis ports together stay
-/// within the half that may be lent, so a flood on one of them leaves the others their share.
+/// within the half that may be lent, so a flood on one of them leaves the others their share. With Dapr's ports, the
+/// shares add up to more, and only [`Supply::Critical`] limits the loans.
 #[must_use]
 pub fn loan_per_listener() -> usize {
     let reserve = getrlimit(Resource::Nofile).current.map_or(RESERVED_FDS, reserve);

@@ -153,7 +153,7 @@ pub(super) async fn run_locked(mut job: LockJob) -> Result<Exit, Failure> {
         Err(signal) => Ok(Err(signal)),
     };
     // The release or cancellation must reach the cluster before the process exits. It must also precede the close of
-    // the session, which would count as a successful run.
+    // the session, which would end the run as a failure, without its exit status.
     let deadline = Clock::system().now().after(CLEANUP_TIMEOUT);
     client.settle(CLEANUP_TIMEOUT).await;
     client.shutdown(deadline.since(Clock::system().now())).await;
@@ -200,7 +200,7 @@ async fn acquire_under_own_session(client: &Client, job: &LockJob) -> Result<Opt
     // Report a TTL that the cluster rejects now, rather than after the wait.
     client.session().ttl(job.ttl).open().await?.close().await?;
     let Some(mut guard) = send_acquire(client, job, request).await? else { return Ok(None) };
-    // After an error, the release must not count as a successful run.
+    // After an error, the release must report a failure.
     guard.set_exit_status(Exit::Internal.code().into());
     guard.raise_ttl(job.ttl).await?;
     Ok(Some(guard))

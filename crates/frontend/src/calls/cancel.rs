@@ -151,7 +151,7 @@ impl CancelQueue {
     }
 
     /// Creates a disarmed guard for the hold of a `Lock` call. Its cancel has the highest attempt number, so it also
-    /// ends the requests that are still in flight. Unlike `EndHold`, it does not count as a successful run (M126).
+    /// ends the requests that are still in flight. Unlike `EndHold`, it does not count as a run (M126).
     pub(crate) fn new_hold_guard(&self, request: RequestId) -> CancelGuard {
         let (attempt, acquire_state) = (Attempt::MAX, AcquireState::NodeHold);
         let job = CancelJob { request, attempt, level: LEVEL_MAX, generated_id: None, acquire_state };
