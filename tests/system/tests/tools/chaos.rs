@@ -149,9 +149,9 @@ fn idle_leader_does_not_pass_however_busy_it_looks() {
 }
 
 /// The leader checks its lock right before the fence, so it gets that far only while it has not learned of the
-/// force-release. It prints nothing, and releases the lock.
+/// force-release. Its release alone is no evidence, because any other error causes one, too.
 #[test]
-fn leader_passes_once_its_fence_has_rejected_three_stale_holders() {
+fn leader_passes_only_once_it_has_printed_three_rejections() {
     let script = "
 import sys, time
 from leasehold_client import Locks
@@ -162,17 +162,20 @@ with Locks().lock('jobs') as lock:
         time.sleep(0.1)  # A freeze cuts only one of the sleeps short.
         lock.check()
         if lock.token < max(map(int, open('tokens'))):
+            print(sys.argv[1], flush=True)
             print(file=open('rejections', 'a'), flush=True)
             sys.exit()";
     if !has_python() {
         return;
     }
-    let workspace = Workspace::new();
-    let flags = [UNTIL_STOPPED, "--faults=force-release", "--check=true"];
-    let rejections = || fs::read(workspace.dir.path().join("rejections")).unwrap_or_default().len();
-    let mut chaos = workspace.chaos(&flags, &["python3", "-c", script]);
-    let output = run_until(&mut chaos, |progress| rejections() >= 3 || takeovers(progress) >= 10).stdout;
-    assert!(output.contains("held until a fault") && output.ends_with("PASSED: the check succeeded\n"), "{output}");
+    for (error, verdict) in [("stale fencing token", "PASSED: the check succeeded"), ("timed out", "INCONCLUSIVE")] {
+        let workspace = Workspace::new();
+        let flags = [UNTIL_STOPPED, "--faults=force-release", "--check=true"];
+        let rejections = || fs::read(workspace.dir.path().join("rejections")).unwrap_or_default().len();
+        let mut chaos = workspace.chaos(&flags, &["python3", "-c", script, error]);
+        let output = run_until(&mut chaos, |progress| rejections() >= 3 || takeovers(progress) >= 10).stdout;
+        assert!(output.contains("held until a fault") && output.contains(verdict), "{output}");
+    }
 }
 
 #[test]
