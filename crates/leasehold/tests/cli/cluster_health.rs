@@ -158,6 +158,14 @@ fn can_stop_approves_nothing_that_its_token_cannot_check_or_reserve() {
 }
 
 #[test]
+fn can_stop_needs_no_reservation_while_the_cluster_grants_no_locks() {
+    let cluster = Cluster::start_empty(3, &[]);
+    cluster.run(["cluster", "init", "--without-backup", "--grace-period", "1h"]).expect_success();
+    eventually("node 2 can stop", || cluster.run(["cluster", "can-stop", "2"]).code == 0);
+    cluster.run(["cluster", "can-stop", "2", "--wait", "1m"]).expect_success();
+}
+
+#[test]
 fn grace_period_of_a_cluster_that_was_never_restored_is_not_reported_as_over() {
     let mut cluster = Cluster::start_with_flags(&[]);
     assert_fails(cluster.run(["cluster", "shorten-grace-period", "0s"]), 65, "was not restored");
