@@ -102,9 +102,9 @@ impl MultiGuard {
     /// as a success, and any other value as a failure. The cluster ignores it below format level 6, and 0 below level 9.
     ///
     /// It replaces [the status of a dropped guard](crate::Guard#exit-status). To report an early return with `?`, set 1
-    /// before the work, and 0 after it.
+    /// before the work, and 0 after it. If a lock is already lost or past its maximum hold, 0 is recorded as 76.
     pub fn set_exit_status(&mut self, exit_status: i32) {
-        self.core.exit_status = Some(exit_status);
+        self.core.set_exit_status(exit_status);
     }
 
     /// Renews the lease or session with a longer TTL, which then stays in effect. Only for `leasehold lock`.

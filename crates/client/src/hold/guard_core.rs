@@ -33,7 +33,7 @@ pub(crate) struct GuardCore {
     /// Whether the release is unnecessary, or is handled by another part of the client.
     skip_release: bool,
     /// What the application has set. It is sent with the release, however the guard ends.
-    pub(crate) exit_status: Option<i32>,
+    exit_status: Option<i32>,
     /// Set if the client has a hook.
     loss_reporter: Option<Box<LossReporter>>,
 }
@@ -202,19 +202,28 @@ impl GuardCore {
         self.spawn_release(true, |_| None);
     }
 
+    /// Work that has outlasted its lock is no success. A later loss leaves the status alone, because the work has ended.
+    pub(crate) fn set_exit_status(&mut self, exit_status: i32) {
+        self.exit_status =
+            Some(if exit_status == 0 && self.has_failed_to_hold() { EXIT_STATUS_LOST } else { exit_status });
+    }
+
     /// Returns the failure that has ended the scope of the guard. A loss takes precedence over a panic, which it may
     /// have caused. A drop never shows a success: it may follow an early return with an error.
-    ///
-    /// `Loss::Closed` only requests a stop, and is no failure. It is recorded for the grants, and hides any later loss
-    /// of their lease, such as a maximum hold that passes during a shutdown. The lease is therefore read, too.
     fn exit_status_on_drop(&self) -> Option<i32> {
-        let (clock, lease) = (&self.inner.clock, &self.grants.lease);
-        let is_real = |loss: Option<Loss>| loss.is_some_and(|loss| loss != Loss::Closed);
-        if is_real(self.grants.loss(clock)) || (!lease.is_held(clock) && is_real(lease.loss())) {
+        if self.has_failed_to_hold() {
             Some(EXIT_STATUS_LOST)
         } else {
             std::thread::panicking().then_some(EXIT_STATUS_PANICKED)
         }
+    }
+
+    /// `Loss::Closed` only requests a stop, and is no failure. It is recorded for the grants, and hides any later loss
+    /// of their lease, such as a maximum hold that passes during a shutdown. The lease is therefore read, too.
+    fn has_failed_to_hold(&self) -> bool {
+        let (clock, lease) = (&self.inner.clock, &self.grants.lease);
+        let is_real = |loss: Option<Loss>| loss.is_some_and(|loss| loss != Loss::Closed);
+        is_real(self.grants.loss(clock)) || (!lease.is_held(clock) && is_real(lease.loss()))
     }
 
     fn spawn_release(&mut self, is_background: bool, default_exit_status: fn(&Self) -> Option<i32>) {

@@ -66,7 +66,7 @@ async fn confirm(release: &v1::ReleaseRequest, call: ReceivedCall) {
 }
 
 #[tokio::test]
-async fn dropped_guard_reports_a_loss_or_a_panic_unless_its_status_is_set() {
+async fn dropped_guard_reports_a_loss_or_a_panic_unless_another_failure_is_set() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     for (max_hold, panics, set, expected) in [
         (Duration::ZERO, false, None, None),
@@ -74,7 +74,8 @@ async fn dropped_guard_reports_a_loss_or_a_panic_unless_its_status_is_set() {
         (SHORT_HOLD, false, None, Some(76)),
         (SHORT_HOLD, true, None, Some(76)),
         (SHORT_HOLD, true, Some(3), Some(3)),
-        (SHORT_HOLD, false, Some(0), Some(0)),
+        (SHORT_HOLD, false, Some(0), Some(76)),
+        (Duration::ZERO, false, Some(0), Some(0)),
     ] {
         let mut guard = acquire(&mut cluster, &client, max_hold).await;
         if let Some(status) = set {
