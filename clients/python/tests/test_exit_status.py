@@ -42,10 +42,10 @@ class ExitStatusTest(unittest.TestCase):
         self.assertEqual(entry["reason"], "released")
         return entry.get("exit_status")
 
-    def test_only_a_successful_exit_is_a_success(self):
+    def test_no_exit_is_a_success(self):
         for error, status in (
-            (SystemExit(), 0),
-            (SystemExit(0), 0),
+            (SystemExit(), None),
+            (SystemExit(0), None),
             (SystemExit(143), 1),
             (SystemExit(""), 1),
             (KeyboardInterrupt(), 1),

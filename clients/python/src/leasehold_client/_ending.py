@@ -20,7 +20,8 @@ def exit_status_of(error: Optional[BaseException], is_exiting: bool) -> Optional
     if error is None:
         return SUCCESS_STATUS
     if isinstance(error, SystemExit):
-        return SUCCESS_STATUS if error.code is None or (isinstance(error.code, int) and error.code == 0) else FAILED_STATUS
+        # A signal handler may exit with 0 in the middle of the work.
+        return None if error.code is None or (isinstance(error.code, int) and error.code == 0) else FAILED_STATUS
     return None if _is_requested_stop(error, is_exiting) else FAILED_STATUS
 
 
