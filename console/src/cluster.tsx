@@ -17,13 +17,14 @@ const outageReason = ({ unavailable_reason: reason, leader }: Cluster) => reason
 /** A joining node is not expected to serve yet. */
 const isSick = (node: Node) => node.up && node.catching_up === null && (!!node.problem || node.differs_at !== null);
 
-/** Whether the node that serves the page has stopped responding, so that nothing that it reported can be relied on. */
+/** Whether the node that serves the page has stopped responding or reports an error, so that nothing that it reported can be relied on. */
 export const isVoid = ({ data, error }: Poll<Cluster>) => !!data && !!error;
 
 const servingNodeName = (cluster: Cluster | undefined) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
 
 function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
-  if (data && error) return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
+  if (data && error === UNREACHABLE_MESSAGE) return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
+  if (data && error) return { tone: "bad", text: `Cluster state unknown: ${error}` };
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
   const { nodes, failures_tolerated: tolerated } = data;
@@ -72,7 +73,9 @@ export function OutageBanner({ cluster: { data, error } }: { cluster: Poll<Clust
   if (data && error)
     return (
       <section class="outage" role="alert">
-        <h2>{servingNodeName(data)}, which serves this page, is not responding</h2>
+        <h2>
+          {servingNodeName(data)}, which serves this page, {error === UNREACHABLE_MESSAGE ? "is not responding" : "reports an error"}
+        </h2>
         <p>
           {error !== UNREACHABLE_MESSAGE && `The last request failed: ${error}. `}
           Everything below is out of date. The other nodes may still be working: open the console on one of them, or run{" "}

@@ -46,6 +46,19 @@ async function loseServingNode(signal, picture) {
 }
 
 scenario.run({
+  async status_error() {
+    const page = await open("view=cluster", await findLeader());
+    await page.until(".list", "3 of 3");
+    await page.evaluate(`{
+      const send = fetch;
+      const body = JSON.stringify({ reason: "NOT_READY", message: "the node is busy" });
+      globalThis.fetch = async (path, request) => (path === "v1/cluster" ? new Response(body, { status: 503 }) : send(path, request));
+      true;
+    }`);
+    await page.until(".health", "Cluster state unknown: the node is busy");
+    await page.until(".outage", "reports an error", "out of date");
+  },
+
   async never_renewed() {
     await leasehold("acquire job --ttl 1h --owner alice");
     const leader = await findLeader();

@@ -93,6 +93,7 @@ macro_rules! scenarios {
 }
 
 scenarios! { incidents:
+    status_error on Setup::Nodes(3),
     never_renewed on Setup::Nodes(3),
     frozen_holder on Setup::Nodes(1),
     permit_goes_to_waiter on Setup::Nodes(1),

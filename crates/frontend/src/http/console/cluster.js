@@ -11,8 +11,10 @@ const isSick = (node) => node.up && node.catching_up === null && (!!node.problem
 export const isVoid = ({ data, error }) => !!data && !!error;
 const servingNodeName = (cluster) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
 function summarizeHealth({ data, error }) {
- if (data && error)
+ if (data && error === UNREACHABLE_MESSAGE)
   return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
+ if (data && error)
+  return { tone: "bad", text: `Cluster state unknown: ${error}` };
  if (error)
   return { tone: "bad", text: error };
  if (!data)
@@ -50,7 +52,8 @@ export function OutageBanner({ cluster: { data, error } }) {
   return (h("section", { class: "outage", role: "alert" },
    h("h2", null,
     servingNodeName(data),
-    ", which serves this page, is not responding"),
+    ", which serves this page, ",
+    error === UNREACHABLE_MESSAGE ? "is not responding" : "reports an error"),
    h("p", null,
     error !== UNREACHABLE_MESSAGE && `The last request failed: ${error}. `,
     "Everything below is out of date. The other nodes may still be working: open the console on one of them, or run",
