@@ -193,7 +193,7 @@ mod tests {
         assert!(slots.allocate(Supply::Critical, &abort).is_none());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn overflow_connections_are_few_and_end_by_themselves() {
         let (slots, abort) = (ConnectionSlots::new(1), CancellationToken::new());
         let allocate = || {

@@ -128,6 +128,22 @@ async fn unauthenticated_connections_are_evicted_at_limit() {
 }
 
 #[tokio::test]
+async fn full_port_tells_new_clients_its_limit() {
+    const CAUSE: &str = "limit of 1 connections";
+    let server = start_with_tokens(FrontendOptions { connections_max: 1, ..FrontendOptions::default() }).await;
+    let get = post_request("/v1/lock", "lht_a", r#"{"name": "a"}"#);
+    let mut admitted = connect_and_send(server.http_addr, &get).await;
+    assert_eq!(read_status(&mut admitted).await, "200");
+    let response = read_until_closed(connect_and_send(server.http_addr, &with_connection_close(&get)).await).await;
+    assert!(response.starts_with("HTTP/1.1 503") && response.contains(CAUSE), "{response}");
+
+    let mut admitted = server.lock_client();
+    admitted.acquire(with_token("lht_a", acquire_request("a", None))).await.unwrap();
+    let rejected = server.lock_client().acquire(with_token("lht_a", acquire_request("b", None))).await.unwrap_err();
+    assert!(rejected.code() == Code::Unavailable && rejected.message().contains(CAUSE), "{rejected:?}");
+}
+
+#[tokio::test]
 async fn connections_over_fair_share_are_evicted_for_other_principals() {
     let server = start_with_tokens(FrontendOptions { connections_max: 4, ..FrontendOptions::default() }).await;
     let mut open = Vec::new();
