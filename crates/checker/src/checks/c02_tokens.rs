@@ -18,9 +18,9 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let distinct = requests.windows(2).all(|pair| pair[0] == pair[1] && pair[0].is_some());
         report.check(C2, distinct, || {
             let describe =
-                |record: &&Record| format!("worker {} on {} at {}", record.worker, record.lock, record.sent_at());
+                |record: &&Record| format!("client {} for {} at {}", record.worker, record.lock, record.sent_at());
             let recipients: Vec<String> = acquires.iter().map(describe).collect();
-            let message = format!("token {token} was given out twice: to {}", recipients.join(", and to "));
+            let message = format!("token {token} was issued twice: to {}", recipients.join(", and to "));
             (message, acquires.clone())
         });
     }
@@ -47,7 +47,7 @@ fn check_order(facts: &Facts<'_>, report: &mut Report) {
         let violation = earliest.filter(|(responded_at, _)| *responded_at < requested_at);
         report.check_no_counterexample(C2, violation, |(responded_at, greater)| {
             let message = format!(
-                "token {greater} was granted at {responded_at}, but the smaller token {token} was requested only at {requested_at}"
+                "token {greater} was granted at {responded_at}, before the lower token {token} was requested at {requested_at}"
             );
 (message, facts.tokens[&greater].first_acquire().into_iter().chain([record]).collect::<Vec<_>>())
         });

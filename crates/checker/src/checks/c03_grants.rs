@@ -17,14 +17,18 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         let mut earliest: Option<(u64, &Record)> = None;
         for (token, acquire) in grants.into_iter().rev() {
             let is_too_early = |later: &Record| later.completed_at.is_some_and(|done| done < acquire.invoked_at);
-            report.check_no_counterexample(C3, earliest.filter(|(_, later)| is_too_early(later)), |(greater, later)| {
-                let message = format!(
-                    "{lock}: token {greater} was granted at {}, but the smaller token {token} was requested only at {}",
-                    later.completed_at.unwrap_or_default(),
-                    acquire.invoked_at
-                );
-(message, vec![later, acquire])
-            });
+            report.check_no_counterexample(
+                C3,
+                earliest.filter(|(_, later)| is_too_early(later)),
+                |(greater, later)| {
+                    let message = format!(
+                        "{lock}: token {greater} was granted at {}, before the lower token {token} was requested at {}",
+                        later.completed_at.unwrap_or_default(),
+                        acquire.invoked_at
+                    );
+                    (message, vec![later, acquire])
+                },
+            );
             if earliest.is_none_or(|(_, later)| acquire.completed_at < later.completed_at) {
                 earliest = Some((token, acquire));
             }

@@ -94,7 +94,7 @@ impl<'a> LockGuarantees<'a> {
             let calls: Vec<_> = calls.collect();
             let tokens: Vec<String> = held.map(|guarantee| guarantee.token.to_string()).collect();
             let message = format!(
-                "{lock}: {taken} of {limit} permits are held when token {} is granted by {}: those of tokens {}",
+                "{lock}: {taken} of {limit} permits were in use when token {} was granted at {}; the other holders had tokens {}",
                 next.token,
                 next.latest_grant_time,
                 tokens.join(", ")
@@ -113,7 +113,7 @@ fn permits_of(mode: Mode) -> u64 {
 
 fn describe_early_grant(lock: &str, next: ObservedGrant<'_>, guarantee: &LeaseGuarantee<'_>) -> String {
     format!(
-        "{lock}: token {} was granted by {}, but token {} was promised until {} ({} sent at {})",
+        "{lock}: token {} was granted at {}, but token {} was valid until {} ({} sent at {})",
         next.token,
         next.latest_grant_time,
         guarantee.token,
@@ -175,10 +175,10 @@ fn check_stale_holders(facts: &Facts<'_>, report: &mut Report) {
             report.check_no_counterexample(C4, later.min_by_key(|later| later.latest_grant_time), |later| {
                 let (other, granted) = (later.token, later.latest_grant_time);
                 let message = format!(
-                    "{}: worker {} was sure to hold it under token {token} at {}, token {other} was granted by {granted}",
+                    "{}: client {} still relied on token {token} at {}, but token {other} was granted at {granted}",
                     assumption.lock, assumption.worker, assumption.invoked_at
                 );
-(message, [facts.outline_of_grant(*token), facts.outline_of_grant(other), vec![*assumption]].concat())
+                (message, [facts.outline_of_grant(*token), facts.outline_of_grant(other), vec![*assumption]].concat())
             });
         }
         let Some((record, grant)) = own.filter(|(record, _)| record.completed_at.is_some()) else { continue };

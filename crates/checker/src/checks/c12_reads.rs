@@ -63,7 +63,7 @@ impl<'a> CompletedWrites<'a> {
         let (lock, sent, index) = (&*read.lock, read.invoked_at, self.highest_index);
         report.check(C12, revision >= index, || {
             let message = format!(
-                "{lock}: the read sent at {sent} is of revision {revision}, but index {index} had been acknowledged before"
+                "{lock}: the read sent at {sent} returned revision {revision}, but the cluster had already acknowledged revision {index}"
             );
 (message, self.highest_index_call.into_iter().chain([read]).collect::<Vec<_>>())
         });
@@ -73,13 +73,13 @@ impl<'a> CompletedWrites<'a> {
             let newest = others.map(|(_, newest)| *newest).max().unwrap_or(0);
             report.check(C12, *token >= newest, || {
                 let message = format!(
-                    "{lock}: the read sent at {sent} shows token {token}, but token {newest} had been granted before"
+                    "{lock}: the read sent at {sent} returned token {token}, but token {newest} had already been granted"
                 );
                 (message, [facts.outline_of_grant(*token), facts.outline_of_grant(newest), vec![read]].concat())
             });
             report.check(C12, !self.ended_tokens.contains(token), || {
                 let message =
-                    format!("{lock}: the read sent at {sent} shows token {token}, which had been released before");
+                    format!("{lock}: the read sent at {sent} returned token {token}, which had already been released");
                 (message, [facts.outline_of_grant(*token), vec![read]].concat())
             });
         }

@@ -32,7 +32,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
             report.record_case("slot-reused");
             report.check(C18, granted_by >= until, || {
                 let message = format!(
-                    "{lock}: token {token} got slot {slot} by {granted_by}, but token {other} had it until {until}"
+                    "{lock}: token {token} got slot {slot} at {granted_by}, but token {other} held it until {until}"
                 );
                 (message, [facts.outline_of_grant(other), vec![record]].concat())
             });

@@ -5,6 +5,7 @@
 //! before the holder began to release it. A renewal that succeeds after an outage proves that the lease outlasted the
 //! outage, so the latest guarantee covers all earlier times.
 
+use super::describe_holders;
 use super::facts::Facts;
 use super::report::{Invariant::HeldLock, Report};
 use crate::clock::Moment;
@@ -29,7 +30,8 @@ pub fn check(facts: &Facts<'_>, token: u64, since: Moment, report: &mut Report) 
         report.check(HeldLock, tokens == [token], || {
             let (lock, sent) = (&read.lock, read.invoked_at);
             let message = format!(
-                "{lock}: the read sent at {sent} shows tokens {tokens:?}, but token {token} was promised until {expiry}"
+                "{lock}: the read sent at {sent} found the lock {}, but token {token} was valid until {expiry}",
+                describe_holders(&tokens)
             );
             (message, [facts.outline_of_grant(token), vec![read]].concat())
         });

@@ -43,3 +43,9 @@ pub fn check(facts: &Facts<'_>, report: &mut Report) {
     c18_slots::check(facts, report);
     linearizable::check(facts, report);
 }
+
+/// Returns "free", or "held by" and the tokens.
+fn describe_holders(tokens: &[u64]) -> String {
+    let tokens: Vec<_> = tokens.iter().map(|token| format!("token {token}")).collect();
+    if tokens.is_empty() { "free".to_owned() } else { format!("held by {}", tokens.join(", ")) }
+}

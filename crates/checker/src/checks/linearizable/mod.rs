@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 
 use self::leases::LeaseIndex;
 use self::search::{SearchResult, TimedOperation};
+use super::describe_holders;
 use super::facts::Facts;
 use super::report::{Invariant::Linearizable, Report};
 use crate::history::Record;
@@ -83,10 +84,10 @@ fn witness<'a>(
 fn describe_violation(lock: &str, tokens: &[u64], stuck: &TimedOperation, holders: &[u32]) -> String {
     let holders: Vec<u64> = holders.iter().map(|number| tokens[*number as usize]).collect();
     format!(
-        "{lock}: no order has a place for {} between {} and {}; where the search came furthest, the lock was held by tokens \
-         {holders:?}",
+        "{lock}: no order of the operations explains {} between {} and {}; the operations before it leave the lock {}",
         stuck.operation.describe(tokens),
         stuck.begin,
-        stuck.end.unwrap_or_default()
+        stuck.end.unwrap_or_default(),
+        describe_holders(&holders)
     )
 }

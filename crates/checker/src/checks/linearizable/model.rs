@@ -1,5 +1,6 @@
 //! The sequential specification of a single lock, with no notion of time.
 
+use crate::checks::describe_holders;
 use crate::history::{Mode, are_compatible};
 
 /// The index of a token among the observed tokens of its lock, in ascending order.
@@ -49,13 +50,16 @@ impl Operation {
             }
             Self::EndGrant(ended) => format!("the end of token {}", token(ended)),
             Self::Release(released) => format!("the release of token {}", token(released)),
-            Self::CloseLease(_) => "the closing of a lease".to_owned(),
-            Self::ObserveHolder(holder) => format!("token {}, which was reported to hold it,", token(holder)),
-            Self::ObserveNonHolder(holder) => format!("token {}, which was reported not to hold it,", token(holder)),
-            Self::LeaseAlive(_) => "a renewal that found its lease alive".to_owned(),
-            Self::LeaseGone(_) => "a renewal that found its lease gone".to_owned(),
-            Self::Denied(mode) => format!("a refused try ({mode:?})"),
-            Self::Read(holders) => format!("a read of tokens {:?}", holders.iter().map(token).collect::<Vec<_>>()),
+            Self::CloseLease(_) => "the end of a lease".to_owned(),
+            Self::ObserveHolder(holder) => format!("the response that token {} held the lock", token(holder)),
+            Self::ObserveNonHolder(holder) => format!("the response that token {} had ended", token(holder)),
+            Self::LeaseAlive(_) => "a successful renewal".to_owned(),
+            Self::LeaseGone(_) => "the response that a lease had ended".to_owned(),
+            Self::Denied(mode) => format!("a denied try-lock ({mode:?})"),
+            Self::Read(holders) => format!(
+                "a read that found the lock {}",
+                describe_holders(&holders.iter().map(token).collect::<Vec<_>>())
+            ),
         }
     }
 

@@ -40,9 +40,9 @@ fn only_lock_call_is_guaranteed_for_longer_than_its_ttl() {
         Fixture::default().with_call("a", 0, Some(510), acquire, Response::granted(1, "1".into(), 1_500))
     };
     reports_1500_ms(false).with_grant("a", 2, 900, 1_000).assert_holds(C4);
-    reports_1500_ms(false).with_grant("a", 2, 900, 999).assert_violated(C4, &["promised until 1.000000 s"]);
+    reports_1500_ms(false).with_grant("a", 2, 900, 999).assert_violated(C4, &["valid until 1.000000 s"]);
     reports_1500_ms(true).with_grant("a", 2, 900, 1_500).assert_holds(C4);
-    reports_1500_ms(true).with_grant("a", 2, 900, 1_499).assert_violated(C4, &["promised until 1.500000 s"]);
+    reports_1500_ms(true).with_grant("a", 2, 900, 1_499).assert_violated(C4, &["valid until 1.500000 s"]);
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn shared_holders_do_not_conflict() {
 fn exclusive_grant_during_shared_lease_is_detected() {
     let fixture =
         Fixture::default().with_custom_grant("a", 1, 0, 10, set_shared).with_custom_grant("a", 2, 20, 30, set_shared);
-    fixture.with_grant("a", 3, 40, 1_019).assert_violated(C4, &["token 3", "token 2 was promised until 1.020000 s"]);
+    fixture.with_grant("a", 3, 40, 1_019).assert_violated(C4, &["token 3", "token 2 was valid until 1.020000 s"]);
 }
 
 #[test]
@@ -113,7 +113,7 @@ fn retried_open_session_guarantees_remaining_ttl() {
     let fixture = || Fixture::default().with_session_open(0, 5).with_custom_grant("a", 1, 10, 20, set_session);
     fixture().with_retried_session_open(600, 610, 380).with_grant("a", 2, 700, 1_000).assert_holds(C4);
     let more = fixture().with_retried_session_open(600, 610, 900).with_grant("a", 2, 700, 1_000);
-    more.assert_violated(C4, &["token 2", "token 1 was promised until 1.500000 s", "opening of the session"]);
+    more.assert_violated(C4, &["token 2", "token 1 was valid until 1.500000 s", "opening of the session"]);
 }
 
 #[test]
@@ -124,7 +124,7 @@ fn converted_grant_is_guaranteed_under_new_token() {
     };
     let fixture = || Fixture::default().with_grant("a", 1, 0, 10).with_custom_grant("a", 2, 20, 30, downgrade);
     fixture().with_custom_grant("a", 3, 40, 50, set_shared).with_assume_held("a", 2, 60).assert_holds(C4);
-    fixture().with_grant("a", 3, 40, 999).assert_violated(C4, &["token 3", "token 2 was promised until 1.000000 s"]);
+    fixture().with_grant("a", 3, 40, 999).assert_violated(C4, &["token 3", "token 2 was valid until 1.000000 s"]);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn conversion_may_be_force_released_under_unobserved_token() {
     lost.with_assume_held("a", 1, 50).with_assume_held("a", 1, 29).assert_holds(C4);
     // A token that another client received cannot be the result of the conversion.
     let another = fixture().with_grant("a", 3, 25, 35).with_force_release("a", 3, 40, 45).with_assume_held("a", 1, 50);
-    another.assert_violated(C4, &["sure to hold it under token 1", "token 3"]);
+    another.assert_violated(C4, &["relied on token 1", "token 3"]);
 }
 
 #[test]
@@ -174,5 +174,5 @@ fn grant_during_lock_delay_after_expiry_is_detected() {
     };
     let delay = |acquire: &mut Acquire| acquire.lock_delay_ms = 500;
     let fixture = log(Fixture::default()).with_custom_grant("a", 1, 0, 10, delay);
-    fixture.with_grant("a", 2, 1_300, 1_499).assert_violated(C4, &["token 2", "token 1 was promised until 1.500000 s"]);
+    fixture.with_grant("a", 2, 1_300, 1_499).assert_violated(C4, &["token 2", "token 1 was valid until 1.500000 s"]);
 }

@@ -27,13 +27,13 @@ fn fresh_reads_pass() {
 #[test]
 fn read_older_than_completed_write_is_detected() {
     let fixture = sample_log().with_grant("a", 1, 0, 12).with_release("a", 1, 18, 22).with_read("b", 30, 40, 2, &[]);
-    fixture.assert_violated(C12, &["C12", "default/b", "0.030000 s", "revision 2", "index 3"]);
+    fixture.assert_violated(C12, &["C12", "default/b", "0.030000 s", "revision 2", "revision 3"]);
 }
 
 #[test]
 fn read_of_superseded_holder_is_detected() {
     let fixture = sample_log().with_grant("a", 2, 26, 32).with_read("a", 33, 40, 9, &[(1, EXCLUSIVE)]);
-    fixture.assert_violated(C12, &["token 1", "token 2 had been granted"]);
+    fixture.assert_violated(C12, &["token 1", "token 2 had already been granted"]);
 }
 
 #[test]
@@ -53,7 +53,7 @@ fn read_of_multiple_shared_holders_passes() {
 #[test]
 fn read_of_released_holder_is_detected() {
     let fixture = sample_log().with_release("a", 1, 18, 22).with_read("a", 30, 40, 9, &[(1, EXCLUSIVE)]);
-    fixture.assert_violated(C12, &["token 1, which had been released"]);
+    fixture.assert_violated(C12, &["token 1, which had already been released"]);
 }
 
 #[test]
@@ -62,11 +62,13 @@ fn read_of_converted_holder_is_detected() {
         acquire.replaces = Some(1);
         acquire.mode = SHARED;
     });
-    fixture.with_read("a", 20, 30, 9, &[(1, SHARED)]).assert_violated(C12, &["token 1, which had been released"]);
+    fixture
+        .with_read("a", 20, 30, 9, &[(1, SHARED)])
+        .assert_violated(C12, &["token 1, which had already been released"]);
 }
 
 #[test]
 fn decreasing_read_revision_is_detected() {
     let fixture = Fixture::default().with_read("a", 0, 10, 50, &[]).with_read("a", 11, 20, 49, &[]);
-    fixture.assert_violated(C12, &["revision 49", "index 50"]);
+    fixture.assert_violated(C12, &["revision 49", "revision 50"]);
 }

@@ -22,16 +22,20 @@ fn successive_holders_are_linearizable() {
 
 #[test]
 fn double_grant_is_detected() {
-    successive_holders_fixture(40)
-        .assert_violated(Linearizable, &["Linearizable", "default/a", "token 2", "0.040000 s", "held by tokens [1]"]);
+    successive_holders_fixture(40).assert_violated(
+        Linearizable,
+        &["Linearizable", "default/a", "token 2", "0.040000 s", "leave the lock held by token 1"],
+    );
 }
 
 #[test]
 fn stale_read_is_detected() {
     successive_holders_fixture(55)
         .with_read("a", 61, 70, 0, &[(1, EXCLUSIVE)])
-        .assert_violated(Linearizable, &["read of tokens [1]", "0.061000 s"]);
-    successive_holders_fixture(55).with_read("a", 61, 70, 0, &[]).assert_violated(Linearizable, &["read of tokens []"]);
+        .assert_violated(Linearizable, &["found the lock held by token 1", "0.061000 s"]);
+    successive_holders_fixture(55)
+        .with_read("a", 61, 70, 0, &[])
+        .assert_violated(Linearizable, &["found the lock free"]);
     successive_holders_fixture(55).with_read("a", 61, 70, 0, &[(2, EXCLUSIVE)]).assert_holds(Linearizable);
 }
 
@@ -48,7 +52,7 @@ fn non_monotonic_reads_are_detected() {
 fn next_grant_is_linearizable_only_after_expiry() {
     let next = |done| Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 20, done);
     next(1_000).assert_holds(Linearizable);
-    next(999).assert_violated(Linearizable, &["grant of token 2", "0.999000 s", "held by tokens [1]"]);
+    next(999).assert_violated(Linearizable, &["grant of token 2", "0.999000 s", "leave the lock held by token 1"]);
 }
 
 #[test]
@@ -67,10 +71,10 @@ fn renewal_after_next_grant_or_release_is_detected() {
         fixture.with_call("a", sent, Some(sent + 5), Call::Renew(renew), Response::Renewed { left_ms: 0 })
     };
     renew(fixture(), 1_500).assert_holds(Linearizable);
-    renew(fixture(), 2_001).assert_violated(Linearizable, &["grant of token 2", "held by tokens [1]"]);
+    renew(fixture(), 2_001).assert_violated(Linearizable, &["grant of token 2", "leave the lock held by token 1"]);
     let released = || Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 20, 30);
     renew(released(), 25).assert_holds(Linearizable);
-    renew(released(), 31).assert_violated(Linearizable, &["lease alive", "held by tokens []"]);
+    renew(released(), 31).assert_violated(Linearizable, &["successful renewal", "leave the lock free"]);
 }
 
 #[test]
@@ -84,7 +88,9 @@ fn release_without_response_may_take_effect_any_time_after_send() {
     lost(400).assert_holds(Linearizable);
     lost(501).assert_violated(Linearizable, &["grant of token 2"]);
     lost(400).with_read("a", 450, 460, 0, &[(1, EXCLUSIVE)]).assert_holds(Linearizable);
-    lost(400).with_read("a", 501, 502, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    lost(400)
+        .with_read("a", 501, 502, 0, &[(1, EXCLUSIVE)])
+        .assert_violated(Linearizable, &["found the lock held by token 1"]);
 }
 
 /// The leader failed while the second call was in flight, so that call reported the effect of the first (found by seed
@@ -98,7 +104,9 @@ fn retried_release_may_take_effect_at_first_attempt() {
     };
     lost().with_force_release("a", 1, 300, 400).assert_holds(Linearizable);
     lost().with_force_release("a", 1, 300, 400).with_force_release("a", 1, 310, 390).assert_holds(Linearizable);
-    lost().with_release("a", 1, 300, 400).assert_violated(Linearizable, &["grant of token 2", "held by tokens [1]"]);
+    lost()
+        .with_release("a", 1, 300, 400)
+        .assert_violated(Linearizable, &["grant of token 2", "leave the lock held by token 1"]);
     let twice = || {
         Fixture::default()
             .with_grant("a", 1, 0, 10)
@@ -106,7 +114,9 @@ fn retried_release_may_take_effect_at_first_attempt() {
             .with_force_release("a", 1, 20, 30)
     };
     twice().with_grant("a", 2, 40, 50).assert_holds(Linearizable);
-    twice().with_read("a", 35, 36, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    twice()
+        .with_read("a", 35, 36, 0, &[(1, EXCLUSIVE)])
+        .assert_violated(Linearizable, &["found the lock held by token 1"]);
 }
 
 #[test]
@@ -114,7 +124,9 @@ fn grant_observed_only_by_read_is_checked() {
     let read = |done| Fixture::default().with_read("a", 0, 10, 0, &[(1, EXCLUSIVE)]).with_grant("a", 2, 20, done);
     // Token 1 is known only from the read, so its grant may end at any time.
     read(30).assert_holds(Linearizable);
-    read(30).with_read("a", 31, 40, 0, &[(1, EXCLUSIVE)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    read(30)
+        .with_read("a", 31, 40, 0, &[(1, EXCLUSIVE)])
+        .assert_violated(Linearizable, &["found the lock held by token 1"]);
 }
 
 #[test]
@@ -123,11 +135,11 @@ fn shared_holders_appear_in_one_read_and_exclude_writer() {
         |fixture: Fixture, token| fixture.with_custom_grant("a", token, 0, 10, |acquire| acquire.mode = SHARED);
     let two = || shared(shared(Fixture::default(), 1), 2);
     two().with_read("a", 20, 30, 0, &[(1, SHARED), (2, SHARED)]).assert_holds(Linearizable);
-    two().with_read("a", 20, 30, 0, &[(2, SHARED)]).assert_violated(Linearizable, &["read of tokens [2]"]);
+    two().with_read("a", 20, 30, 0, &[(2, SHARED)]).assert_violated(Linearizable, &["found the lock held by token 2"]);
     two()
         .with_release("a", 1, 40, 50)
         .with_grant("a", 3, 45, 60)
-        .assert_violated(Linearizable, &["grant of token 3", "tokens [2]"]);
+        .assert_violated(Linearizable, &["grant of token 3", "held by token 2"]);
 }
 
 #[test]
@@ -148,7 +160,9 @@ fn upgrade_replaces_shared_grant() {
     let shared = || Fixture::default().with_custom_grant("a", 1, 0, 10, |acquire| acquire.mode = SHARED);
     let upgraded = |fixture: Fixture| fixture.with_custom_grant("a", 2, 20, 30, |acquire| acquire.replaces = Some(1));
     upgraded(shared()).with_read("a", 31, 40, 0, &[(2, EXCLUSIVE)]).assert_holds(Linearizable);
-    upgraded(shared()).with_read("a", 31, 40, 0, &[(1, SHARED)]).assert_violated(Linearizable, &["read of tokens [1]"]);
+    upgraded(shared())
+        .with_read("a", 31, 40, 0, &[(1, SHARED)])
+        .assert_violated(Linearizable, &["found the lock held by token 1"]);
     let released_before = shared().with_release("a", 1, 12, 15);
     upgraded(released_before).assert_violated(Linearizable, &["grant of token 2 in place of 1"]);
 }
@@ -160,7 +174,7 @@ fn denial_requires_holder_or_unobserved_blocker() {
     };
     with_denial(successive_holders_fixture(55), 20).assert_holds(Linearizable);
     let free = || successive_holders_fixture(55).with_release("a", 2, 70, 80);
-    with_denial(free(), 81).assert_violated(Linearizable, &["refused try", "held by tokens []"]);
+    with_denial(free(), 81).assert_violated(Linearizable, &["denied try-lock", "leave the lock free"]);
     let wait = Acquire { wait_ms: Some(1_000), request: Some(request_id(8)), ..default_acquire(8) };
     let fixture = free().with_call("a", 60, None, Call::Acquire(wait), Response::Unknown);
     with_denial(fixture, 81).assert_holds(Linearizable);
@@ -171,7 +185,7 @@ fn lock_assumed_held_after_next_grant_is_detected() {
     let fixture =
         |at| Fixture::default().with_grant("a", 1, 0, 10).with_grant("a", 2, 20, 1_200).with_assume_held("a", 1, at);
     fixture(1_100).assert_holds(Linearizable);
-    fixture(1_201).assert_violated(Linearizable, &["token 1, which was reported to hold it", "1.201000 s"]);
+    fixture(1_201).assert_violated(Linearizable, &["token 1 held the lock", "1.201000 s"]);
 }
 
 #[test]
@@ -187,7 +201,7 @@ fn lease_lost_before_expiry_is_detected() {
         )
     };
     gone(1_000).assert_holds(Linearizable);
-    gone(900).assert_violated(Linearizable, &["lease gone", "held by tokens [1]"]);
+    gone(900).assert_violated(Linearizable, &["lease had ended", "leave the lock held by token 1"]);
 }
 
 #[test]
