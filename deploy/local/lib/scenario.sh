@@ -35,7 +35,8 @@ export LEASEHOLD_BIN LEASEHOLD_LOCAL_DIR=$work/cluster LEASEHOLD_LOCAL_PORT=${LE
 
 step() { printf '\n== %s\n' "$*"; }
 passed() { printf '\nPASSED: %s\n' "$*"; }
-failed() { printf '\nFAILED: %s\n' "$*" | tee "$work/failed" >&2; exit 1; }
+# `cluster.sh check` takes the message for its verdict from that file.
+failed() { printf '\nFAILED: %s\n' "$*" >&2; echo "$*" | tee "$work/failed" >"$LEASEHOLD_LOCAL_DIR/failed"; exit 1; }
 
 cluster() { "$local_dir/cluster.sh" "$@"; }
 address() { echo "127.0.0.1:$((LEASEHOLD_LOCAL_PORT + 10 * ($1 - 1)))"; }
@@ -80,20 +81,29 @@ check() {
     {
         declare -p $(compgen -v | grep -vxF "$(bash -c 'compgen -v')" | grep -vE '^(BASH|FUNCNAME$|PIPESTATUS$|status$)')
         declare -f
-        echo 'set -euo pipefail; "$@"'
+        echo 'set -euo pipefail; trap end_jobs EXIT; "$@"'
     } >"$work/check.sh"
     cluster check -- bash "$work/check.sh" "$@" || status=$?
-    # A failure that the function itself has found would otherwise end as "inconclusive".
-    [ ! -e "$work/failed" ] || cat "$work/failed" >&2
     [ "$status" != 1 ] || touch "$work/failed"
     [ "$status" = 0 ] || exit "$status"
 }
 
+# Ends the background jobs of this shell, and the processes that they have started.
+end_jobs() { end_processes $(jobs -p); }
+end_processes() {
+    local pid children
+    for pid; do
+        children=$(pgrep -P "$pid" 2>/dev/null) || true
+        kill "$pid" 2>/dev/null || true
+        end_processes $children
+    done
+}
+
 # Only a broken guarantee exits with 1. Any other error, such as a port that is in use, exits with 2.
 clean_up() {
-    local status=$? pid
+    local status=$?
     trap '' INT TERM
-    for pid in $(jobs -p); do kill "$pid" 2>/dev/null || true; done
+    end_jobs
     cluster down 2>/dev/null || true
     [ ! -e "$work/failed" ] || { echo "The data and logs are in $work" >&2; exit 1; }
     rm -rf "$work"

@@ -4,24 +4,26 @@
 mod faults;
 mod page;
 mod report;
+mod resume;
 mod verdict;
 
 use std::ffi::OsString;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::BufWriter;
+use std::ops::RangeInclusive;
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use futures_util::future::{LocalBoxFuture, join_all};
+use futures_util::future::LocalBoxFuture;
 use leasehold_checker::clock::Moment;
 use leasehold_checker::history::{History, Recorder};
 use leasehold_checker::workload::{Probes, Workload, WorkloadOptions};
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::output::print_notice;
 use leasehold_cli_support::signals::{self, Signals};
+use leasehold_client::ClientOptions;
 use leasehold_local_cluster::ClusterDir;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::verdict::{Run, Verdict};
@@ -29,12 +31,8 @@ use crate::program::ensure_executable;
 use crate::verdict::Outcome;
 use crate::write_report;
 
-/// How long the nodes have to serve again once the faults have ended. They usually need about a second. The rest is
-/// for a busy machine, which must not cause a violation.
-const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
-/// How often to start the nodes that have exited during that time.
-const RESTART_INTERVAL: Duration = Duration::from_secs(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The file in the cluster's directory in which `failed` of the scenario library leaves its message.
+const FAILED_EXPECTATION_FILE: &str = "failed";
 
 #[derive(Debug, clap::Args)]
 pub struct CheckArgs {
@@ -95,23 +93,27 @@ async fn run_scenario(
     id: u64,
     interrupt: &CancellationToken,
 ) -> Result<Run, Failure> {
-    // A lock that the history does not account for would look like a violation, so no earlier run and no other program
-    // may have used these names.
-    let options = WorkloadOptions { scope: format!("check-{id}/"), ..WorkloadOptions::new(id) };
-    let (base, node_count, start) = (cluster.client_options()?, cluster.addresses().len() as u64, Moment::now());
+    let (base, start) = (cluster.client_options()?, Moment::now());
     let cannot_start = |error| {
         Failure::internal(format!(
             "the cluster must grant locks before the scenario begins (see cluster.sh status): {error}"
         ))
     };
-    let probes = Probes::start(&base, &options.scope).await.map_err(cannot_start)?;
+    let ttls = allowed_ttls(&base).await.map_err(|error| cannot_start(error.into()))?;
+    // A lock that the history does not account for would look like a violation, so no earlier run and no other program
+    // may have used these names.
+    let options = WorkloadOptions { scope: format!("check-{id}/"), ..WorkloadOptions::new(id) }.with_ttls_in(&ttls);
+    let probes = Probes::start(&base, &options.scope, &ttls).await.map_err(cannot_start)?;
     let mut workload = Workload::start_with(&base, &options, &Recorder::new()).await.map_err(cannot_start)?;
 
+    let expectation_file = cluster.path().join(FAILED_EXPECTATION_FILE);
+    let _is_absent = fs::remove_file(&expectation_file);
     let command_started = start.elapsed();
     let status = run_command(cluster, command, interrupt).await?;
     let command_ended = start.elapsed();
+    let failed_expectation = fs::read_to_string(&expectation_file).ok().map(|message| message.trim_end().to_owned());
     print_notice("Ending all faults, and waiting for every node to serve");
-    let resumed = resume(cluster, &probes, node_count).await;
+    let (nodes, launch_error) = resume::resume(cluster, &base, &probes).await;
     let ended = start.elapsed();
 
     let held_token = probes.held_token();
@@ -122,7 +124,8 @@ async fn run_scenario(
     let journal = cluster.journal()?;
     let times = journal.iter().map(|entry| start.elapsed().saturating_sub(entry.at.elapsed().unwrap_or_default()));
     let faults = faults::from_journal(times.zip(&journal), command_ended);
-    Ok(Run { history, faults, held_token, status, command: command_started..command_ended, ended, resumed })
+    let command = command_started..command_ended;
+    Ok(Run { history, faults, held_token, status, failed_expectation, command, ended, nodes, launch_error })
 }
 
 /// Runs the user's command. It gets no reaper, because the nodes that it starts must outlive it.
@@ -143,37 +146,9 @@ async fn run_command(
     child.wait().await.map_err(failed)
 }
 
-/// Ends all faults, and waits until each node has granted a lock. Returns the last error of each node that has not.
-///
-/// Like a service manager, this starts a node again if it exits. A node does that on purpose once it finds that the
-/// cluster has lost entries which it has.
-async fn resume(cluster: &ClusterDir, probes: &Probes, node_count: u64) -> Vec<Result<(), String>> {
-    let mut results = vec![Err("no response".to_owned()); node_count as usize];
-    let mut last_problem = None;
-    let mut recover = async || {
-        let problem = cluster.recover().await.err().map(|failure| failure.message);
-        if let Some(problem) = problem.as_ref().filter(|problem| Some(*problem) != last_problem.as_ref()) {
-            print_notice(&format!("leasehold: {problem}"));
-        }
-        last_problem = problem;
-    };
-    recover().await;
-    let keep_nodes_running = async {
-        loop {
-            sleep(RESTART_INTERVAL).await;
-            recover().await;
-        }
-    };
-    let attempts = (1..).zip(&mut results).map(|(node, result)| async move {
-        while let Err(error) = probes.try_node(node).await {
-            *result = Err(error.to_string());
-            sleep(RETRY_PAUSE).await;
-        }
-        *result = Ok(());
-    });
-    tokio::select! {
-        _ = timeout(RESUME_TIMEOUT, join_all(attempts)) => {}
-        () = keep_nodes_running => {}
-    }
-    results
+/// Returns the TTLs that the cluster accepts.
+async fn allowed_ttls(options: &ClientOptions) -> Result<RangeInclusive<Duration>, leasehold_client::Error> {
+    let limits = leasehold_client::limits(options, Some("default")).await?.limits;
+    let find = |name| limits.iter().find(|limit| limit.name == name).map(|limit| Duration::from_millis(limit.value));
+    Ok(find("ttl_ms_min").unwrap_or_default()..=find("ttl_ms_max").unwrap_or(Duration::MAX))
 }

@@ -37,7 +37,7 @@ pub(super) fn render(run: &Run, verdict: &Verdict) -> String {
 
 fn chart(run: &Run, verdict: &Verdict) -> String {
     let axis = TimeAxis { from: Duration::ZERO, to: run.ended };
-    let names = ["cluster".to_owned()].into_iter().chain((1..=run.resumed.len()).map(|node| format!("node {node}")));
+    let names = ["cluster".to_owned()].into_iter().chain((1..=run.nodes.len()).map(|node| format!("node {node}")));
     let mut lanes: Vec<Lane> = names.enumerate().map(|(index, name)| Lane::new(index, &name)).collect();
     let pause = &verdict.longest_pause;
     let title = format!("the longest pause, from {} to {}", seconds(pause.start), seconds(pause.end));

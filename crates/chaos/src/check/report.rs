@@ -39,7 +39,7 @@ pub(super) fn totals(run: &Run, verdict: &Verdict) -> [String; 2] {
         format!(
             "{} on {} in {:.0} s, under {}; {without_result} failed or got no response",
             count(operations.count() as u64, "operation"),
-            count(run.resumed.len() as u64, "node"),
+            count(run.nodes.len() as u64, "node"),
             run.ended.as_secs_f64(),
             count(run.faults.len() as u64, "fault"),
         ),
@@ -83,7 +83,7 @@ pub(super) fn describe_violation(violation: &Violation) -> Vec<String> {
         let end = end.map_or_else(|| "?".to_owned(), seconds);
         format!("{sent:>10} to {end:>9}  {client}: {}", describe_call(call))
     });
-    [violation.message.clone()].into_iter().chain(calls).collect()
+    [violation.message.replace("default/", "")].into_iter().chain(calls).collect()
 }
 
 fn describe_call(call: &Record) -> String {

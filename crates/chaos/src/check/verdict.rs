@@ -1,15 +1,16 @@
 //! Judges a finished run.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use leasehold_checker::checks::{self, Facts, Invariant, Report, Violation, check_held_lock};
 use leasehold_checker::clock::Moment;
-use leasehold_checker::history::{History, Record, Response};
+use leasehold_checker::history::{History, Mode, Record, Response};
 
-use super::RESUME_TIMEOUT;
 use super::faults::Fault;
+use super::resume::{NodeState, RESUME_TIMEOUT};
 use crate::verdict::{Outcome, count};
 
 /// A run passes only if this many operations got a result while the command ran.
@@ -35,12 +36,15 @@ pub(super) struct Run {
     /// The token of the lock that was held throughout.
     pub(super) held_token: u64,
     pub(super) status: ExitStatus,
+    /// The message with which the scenario has called `failed`.
+    pub(super) failed_expectation: Option<String>,
     /// When the user's command ran.
     pub(super) command: Range<Duration>,
     /// When the wait for the nodes ended.
     pub(super) ended: Duration,
-    /// For each node, whether it served after the faults had ended, or its last error.
-    pub(super) resumed: Vec<Result<(), String>>,
+    pub(super) nodes: Vec<NodeState>,
+    /// Why a fault could not be ended, or a node not be started.
+    pub(super) launch_error: Option<String>,
 }
 
 pub(super) struct Verdict {
@@ -56,8 +60,13 @@ impl Verdict {
         let (facts, mut report) = (Facts::new(&run.history.records, &[]), Report::default());
         checks::check(&facts, &mut report);
         check_held_lock(&facts, run.held_token, Moment(run.command.end.as_nanos() as u64), &mut report);
-        for (node, result) in (1..).zip(&run.resumed) {
-            report.check_no_counterexample(Invariant::C13, result.as_ref().err(), |error| {
+        for (node, state) in (1..).zip(&run.nodes) {
+            let error = match state {
+                NodeState::Serves => None,
+                NodeState::Fails(error) if run.launch_error.is_none() => Some(error),
+                NodeState::Fails(_) | NodeState::Removed => continue,
+            };
+            report.check_no_counterexample(Invariant::C13, error, |error| {
                 format!(
                     "node {node} did not serve within {} s after the faults had ended: {error}",
                     RESUME_TIMEOUT.as_secs()
@@ -80,15 +89,33 @@ fn decide(run: &Run, report: &Report) -> (Outcome, String) {
         let names: Vec<_> = violated.map(|(_, name)| format!("{name:?}")).collect();
         return (Outcome::Failed, format!("the cluster violated {}", names.join(", ")));
     }
-    let results = run.history.records.iter().filter(|call| has_result(call)).filter_map(|call| call.completed_at);
-    let operations = results.filter(|at| run.command.contains(&since_start(*at))).count();
-    let doubt = if !run.status.success() {
+    if let Some(message) = &run.failed_expectation {
+        return (Outcome::Failed, message.clone());
+    }
+    let is_during_command = |call: &&Record| call.completed_at.is_some_and(|at| run.command.contains(&since_start(at)));
+    let results = run.history.records.iter().filter(|call| has_result(call)).filter(is_during_command);
+    let operations = results.clone().count();
+    let granted_modes = results.filter_map(Record::as_grant).map(|(acquire, ..)| match acquire.mode {
+        Mode::Exclusive => "exclusive",
+        Mode::Shared => "shared",
+        Mode::Permits { .. } => "counting",
+    });
+    let granted_modes: BTreeSet<_> = granted_modes.collect();
+    let missing_mode = ["exclusive", "shared", "counting"].into_iter().find(|mode| !granted_modes.contains(mode));
+    let doubt = if let Some(error) = &run.launch_error {
+        format!("cannot bring all nodes back after the scenario: {error}")
+    } else if !run.status.success() {
         format!("the command failed ({}), so the scenario may be incomplete", run.status)
     } else if operations < OPERATIONS_MIN {
         format!(
             "only {} got a result while the command ran, and a verdict needs {OPERATIONS_MIN}: let it run longer, with \
              a majority of the nodes connected for some of the time",
             count(operations as u64, "operation")
+        )
+    } else if let Some(mode) = missing_mode {
+        format!(
+            "no {mode} lock was granted while the command ran: let it run longer, and check that the cluster's limits \
+             allow such locks"
         )
     } else if let [first, ..] = report.undecided_locks() {
         format!("the search for a linearization of {first} was cut short: repeat the run, or shorten it")
@@ -129,7 +156,7 @@ fn longest_pause(run: &Run) -> Range<Duration> {
 mod tests {
     use std::os::unix::process::ExitStatusExt as _;
 
-    use leasehold_checker::history::{Acquire, Call, Mode, ObservedHolder, Release};
+    use leasehold_checker::history::{Acquire, Call, ObservedHolder, Release};
 
     use super::*;
 
@@ -151,19 +178,29 @@ mod tests {
         call(lock, span_ms, acquire, Response::granted(token, token.to_string().into(), 1_000))
     }
 
-    /// Returns a run of 10 s in which a lock is granted and released every 10 ms, this many times.
+    /// Returns a run of 10 s in which a lock is granted and released every 10 ms, this many times, in each mode in turn.
     fn run_with_cycles(cycles: u64) -> Run {
         let cycle = |token: u64| {
             let release = Call::Release(Release { token });
+            let mode = [Mode::Exclusive, Mode::Shared, Mode::Permits { permits: 2, limit: 2 }][token as usize % 3];
             [
-                grant("a", token, token * 10..token * 10 + 1, Mode::Exclusive),
+                grant("a", token, token * 10..token * 10 + 1, mode),
                 call("a", token * 10 + 2..token * 10 + 3, release, Response::Released(true)),
             ]
         };
         let (history, ended) =
             (History { records: (1..=cycles).flat_map(cycle).collect(), faults: Vec::new() }, Duration::from_secs(10));
-        let (status, resumed) = (ExitStatus::default(), vec![Ok(())]);
-        Run { history, faults: Vec::new(), held_token: 0, status, command: Duration::ZERO..ended, ended, resumed }
+        Run {
+            history,
+            faults: Vec::new(),
+            held_token: 0,
+            status: ExitStatus::default(),
+            failed_expectation: None,
+            command: Duration::ZERO..ended,
+            ended,
+            nodes: vec![NodeState::Serves],
+            launch_error: None,
+        }
     }
 
     fn assert_headline(run: &Run, start: &str) {
@@ -180,6 +217,14 @@ mod tests {
     }
 
     #[test]
+    fn reads_do_not_make_up_for_a_mode_without_a_grant() {
+        let mut run = run_with_cycles(2);
+        let read = call("b", 1..2, Call::Get, Response::Read { revision: 1, holders: Vec::new() });
+        run.history.records.extend(vec![read; OPERATIONS_MIN]);
+        assert_headline(&run, "INCONCLUSIVE: no exclusive lock was granted");
+    }
+
+    #[test]
     fn failed_command_is_inconclusive_unless_there_is_a_violation() {
         let mut run = Run { status: ExitStatus::from_raw(3 << 8), ..run_with_cycles(50) };
         assert_headline(&run, "INCONCLUSIVE: the command failed (exit status: 3)");
@@ -189,7 +234,7 @@ mod tests {
 
     #[test]
     fn node_that_does_not_serve_again_fails_the_run() {
-        let run = Run { resumed: vec![Ok(()), Err("refused".to_owned())], ..run_with_cycles(50) };
+        let run = Run { nodes: vec![NodeState::Serves, NodeState::Fails("refused".to_owned())], ..run_with_cycles(50) };
         assert_headline(&run, "FAILED: the cluster violated \"service resumes on every node\"");
     }
 

@@ -14,6 +14,7 @@ pub use raw_grpc::run_raw_grpc_client;
 pub use wire_recorder::WireRecorder;
 
 use std::fmt;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,6 +106,14 @@ impl WorkloadOptions {
         }
     }
 
+    /// Changes the TTLs to the nearest ones in `allowed`.
+    #[must_use]
+    pub fn with_ttls_in(self, allowed: &RangeInclusive<Duration>) -> Self {
+        let nearest_ms = |ms| nearest_ttl(Duration::from_millis(ms), allowed).as_millis() as u64;
+        let ttl_range_ms = (nearest_ms(self.ttl_range_ms.0), nearest_ms(self.ttl_range_ms.1));
+        Self { ttl_range_ms, session_ttl: nearest_ttl(self.session_ttl, allowed), ..self }
+    }
+
     fn lock_name(&self, number: u32) -> String {
         format!("{}{}{number}", self.scope, self.lock_prefix)
     }
@@ -112,6 +121,10 @@ impl WorkloadOptions {
     fn scoped(&self, name: &str) -> String {
         format!("{}{name}", self.scope)
     }
+}
+
+fn nearest_ttl(ttl: Duration, allowed: &RangeInclusive<Duration>) -> Duration {
+    ttl.max(*allowed.start()).min(*allowed.end())
 }
 
 /// The size of a value that does not fit into one packet.

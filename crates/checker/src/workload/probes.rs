@@ -4,6 +4,7 @@
 //! at a steady, low rate. So it finds a node that serves stale data, and shows when each node did not serve. Its locks
 //! have no waiters and no lock delay, which would justify almost any denial.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{SETTLE_TIMEOUT, WireRecorder};
-use crate::history::Record;
+use super::{SETTLE_TIMEOUT, WireRecorder, nearest_ttl};
+use crate::history::{Mode, Record};
 
 /// The worker number of a node's probe is this plus the node's number. The holder of the held lock has this number.
 const WORKER_BASE: u32 = 1_000;
@@ -23,8 +24,8 @@ const WORKER_BASE: u32 = 1_000;
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const TTL: Duration = Duration::from_secs(3);
 const HOLD_TIME: Duration = Duration::from_millis(60);
-/// The pauses between a probe's visits to its own lock, to that of the next node's probe, and to the held lock.
-const PAUSES: [Duration; 3] = [Duration::from_millis(60), Duration::from_millis(300), Duration::from_secs(1)];
+/// The probes take one or two of these permits, so that some of them fit together and others do not.
+const PERMITS: u32 = 3;
 const HELD_TTL: Duration = Duration::from_secs(60);
 const HELD_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -39,13 +40,13 @@ pub struct Probes {
 
 impl Probes {
     /// Acquires the held lock, and starts a probe for each endpoint of `base`, even if its node is down. `scope`
-    /// precedes the names of their locks.
-    pub async fn start(base: &ClientOptions, scope: &str) -> Result<Self> {
+    /// precedes the names of their locks, and `ttls` are those that the cluster accepts.
+    pub async fn start(base: &ClientOptions, scope: &str, ttls: &RangeInclusive<Duration>) -> Result<Self> {
         let wire = Arc::new(WireRecorder::new(WORKER_BASE));
         let holder = Client::connect(ClientOptions { observer: Some(wire.clone()), ..base.clone() }).await?;
         let name = format!("{scope}held");
-        let Acquisition::Acquired(held) = holder.lock(&name).own_lease().ttl(HELD_TTL).acquire_raw(Wait::Try).await?
-        else {
+        let lock = holder.lock(&name).own_lease().ttl(nearest_ttl(HELD_TTL, ttls));
+        let Acquisition::Acquired(held) = lock.acquire_raw(Wait::Try).await? else {
             bail!("the lock {name:?} is in use");
         };
         let mut tasks = JoinSet::new();
@@ -58,15 +59,22 @@ impl Probes {
         });
         let mut probes = Vec::new();
         for (node, endpoint) in (1..).zip(&base.endpoints) {
-            let probe = Arc::new(Probe::new(base, node, endpoint));
+            let probe = Arc::new(Probe::new(base, node, endpoint, nearest_ttl(TTL, ttls)));
             let next = node as usize % base.endpoints.len() + 1;
-            let locks = [format!("{scope}probe-{node}"), format!("{scope}probe-{next}"), name.clone()];
-            for (lock, pause) in locks.into_iter().zip(PAUSES) {
+            // Each lock, its mode, and the pause between two visits in ms.
+            let visits = [
+                (format!("{scope}probe-{node}"), Mode::Exclusive, 60),
+                (format!("{scope}probe-{next}"), Mode::Exclusive, 300),
+                (format!("{scope}probe-shared"), Mode::Shared, 300),
+                (format!("{scope}probe-pool"), Mode::Permits { permits: 1 + node % 2, limit: PERMITS }, 300),
+                (name.clone(), Mode::Exclusive, 1_000),
+            ];
+            for (lock, mode, pause_ms) in visits {
                 let probe = Arc::clone(&probe);
                 tasks.spawn(async move {
                     loop {
-                        let _is_recorded = probe.visit(&lock).await;
-                        sleep(pause).await;
+                        let _is_recorded = probe.visit(&lock, mode).await;
+                        sleep(Duration::from_millis(pause_ms)).await;
                     }
                 });
             }
@@ -90,7 +98,7 @@ impl Probes {
     /// Succeeds if the node grants a free lock now, and serves a read of the held lock.
     pub async fn try_node(&self, node: u64) -> Result<()> {
         let probe = &self.probes[usize::try_from(node)? - 1];
-        if !probe.visit(&format!("{}final-{node}", self.scope)).await? {
+        if !probe.visit(&format!("{}final-{node}", self.scope), Mode::Exclusive).await? {
             bail!("an earlier attempt still holds the lock");
         }
         probe.client().await?.get(&self.held.name).await?;
@@ -111,13 +119,14 @@ impl Probes {
 
 struct Probe {
     options: ClientOptions,
+    ttl: Duration,
     wire: Arc<WireRecorder>,
     /// Set once the node has accepted a connection. From then on, the client reconnects by itself.
     client: OnceCell<Client>,
 }
 
 impl Probe {
-    fn new(base: &ClientOptions, node: u32, endpoint: &str) -> Self {
+    fn new(base: &ClientOptions, node: u32, endpoint: &str, ttl: Duration) -> Self {
         let wire = Arc::new(WireRecorder::new(WORKER_BASE + node));
         let options = ClientOptions {
             endpoints: vec![endpoint.to_owned()],
@@ -126,7 +135,7 @@ impl Probe {
             observer: Some(wire.clone()),
             ..base.clone()
         };
-        Self { options: options.without_discovery(), wire, client: OnceCell::new() }
+        Self { options: options.without_discovery(), ttl, wire, client: OnceCell::new() }
     }
 
     async fn client(&self) -> Result<&Client, Error> {
@@ -135,9 +144,16 @@ impl Probe {
 
     /// Reads a lock and tries to acquire it, at the same time, so that a node that serves only one of the two still
     /// gets both. Releases it after a moment, and returns whether it was granted.
-    async fn visit(&self, lock: &str) -> Result<bool, Error> {
+    async fn visit(&self, lock: &str, mode: Mode) -> Result<bool, Error> {
         let client = self.client().await?;
-        let acquire = client.lock(lock).own_lease().ttl(TTL).acquire_raw(Wait::Try);
+        let request = client.lock(lock).own_lease().ttl(self.ttl);
+        let acquire = async {
+            match mode {
+                Mode::Exclusive => request.acquire_raw(Wait::Try).await,
+                Mode::Shared => request.shared().acquire_raw(Wait::Try).await,
+                Mode::Permits { permits, limit } => request.permits(permits, limit).acquire_raw(Wait::Try).await,
+            }
+        };
         let (_is_recorded, acquisition) = tokio::join!(client.get(lock), Box::pin(acquire));
         let Acquisition::Acquired(acquired) = acquisition? else { return Ok(false) };
         sleep(HOLD_TIME).await;

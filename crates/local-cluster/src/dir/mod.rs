@@ -87,6 +87,15 @@ impl ClusterDir {
         self.wait_until_up().await.map(drop)
     }
 
+    /// Fails if something outside the nodes keeps them from serving: an active fault, or a port that another process
+    /// has taken from a node that is down.
+    pub fn ensure_nodes_can_run(&self) -> Result<(), Failure> {
+        if !self.faults()?.list().is_empty() {
+            return Err(failure("some faults are still active; run: cluster.sh heal"));
+        }
+        Self::open(&self.path)?.prepare(&self.ids_in(State::Exited)).map(drop)
+    }
+
     pub(crate) fn node_count(&self) -> u64 {
         self.settings.node_count
     }

@@ -173,6 +173,17 @@ impl ClusterDir {
         self.ids().into_iter().filter(|id| self.state(*id) == state).collect()
     }
 
+    /// Fails if these nodes cannot be started, because the binary is missing or a port is in use.
+    pub(super) fn prepare(&self, ids: &[u64]) -> Result<Vec<LocalNode>, Failure> {
+        let prepare = |id: &u64| {
+            let (program, port) = (self.settings.program()?, self.settings.first_port_of(*id));
+            LocalNode::new(*id, &program, &self.path, Some(port), true).map_err(|error| {
+                failure(format!("{error}: stop `leasehold dev` or the other cluster, or set {PORT_VARIABLE}"))
+            })
+        };
+        ids.iter().map(prepare).collect()
+    }
+
     fn node_path(&self, id: u64, extension: &str) -> PathBuf {
         self.path.join(format!("node-{id}{extension}"))
     }
@@ -243,14 +254,7 @@ impl ClusterDir {
     /// A mistake must not be remembered. So the ports are saved only if they are free, and the variables only once the
     /// nodes have accepted them.
     async fn start(&self, ids: &[u64], can_enforce_faults: bool) -> Result<(), Failure> {
-        let (program, addresses) = (self.settings.program()?, self.addresses());
-        let prepare = |id: &u64| {
-            let node = LocalNode::new(*id, &program, &self.path, Some(self.settings.first_port_of(*id)), true);
-            node.map_err(|error| {
-                failure(format!("{error}: stop `leasehold dev` or the other cluster, or set {PORT_VARIABLE}"))
-            })
-        };
-        let mut nodes = ids.iter().map(prepare).collect::<Result<Vec<_>, _>>()?;
+        let (program, addresses, mut nodes) = (self.settings.program()?, self.addresses(), self.prepare(ids)?);
         self.settings.save_layout(&self.path)?;
         node_faults::publish(&self.path, &addresses, &self.faults()?)?;
         let mut started = Vec::new();

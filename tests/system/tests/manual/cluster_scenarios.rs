@@ -58,7 +58,10 @@ async fn lost_disk_passes() -> Result<()> {
 
 #[tokio::test]
 async fn random_faults_passes_with_five_nodes_and_a_secret() -> Result<()> {
-    ensure_passes(&["deploy/local/random-faults.sh", "--nodes", "5", "--secret-file", "secret", "10"]).await.map(drop)
+    let seed = (std::process::id() % 32_768).to_string();
+    let arguments = ["deploy/local/random-faults.sh", "--nodes", "5", "--secret-file", "secret", "10", &seed];
+    println!("to repeat the faults of seed {seed}, run: {}", arguments.join(" "));
+    ensure_passes(&arguments).await.map(drop)
 }
 
 #[tokio::test]
@@ -89,7 +92,54 @@ async fn example_of_the_readme_passes() -> Result<()> {
 async fn failed_expectation_of_a_scenario_fails_it() -> Result<()> {
     let scenario = ". deploy/local/lib/scenario.sh; Names=(a 'b c'); f() { failed \"${Names[1]} $1\"; }; check f d";
     let text = run_scenario(&["-c", scenario], 1).await?;
-    ensure!(text.contains("\nFAILED: b c d\n"), "{text}");
+    let (timeline, output) = text.split_once("</html>").context("no timeline")?;
+    ensure!(timeline.contains("FAILED: b c d") && output.contains("\nFAILED: b c d\n"), "{text}");
+    ensure!(!text.contains("INCONCLUSIVE"), "{text}");
+    Ok(())
+}
+
+/// A job that survives keeps the output open, so the test waits for its line.
+#[tokio::test]
+async fn background_jobs_of_a_function_end_with_it() -> Result<()> {
+    let scenario = ". deploy/local/lib/scenario.sh
+        f() { (sh -c 'touch started; sleep 60; echo survived'; true) & eventually test -e started; return 3; }
+        check f";
+    let text = run_scenario(&["-c", scenario], 2).await?;
+    ensure!(text.contains("(exit status: 3)") && !text.contains("survived"), "{text}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn removed_node_need_not_serve() -> Result<()> {
+    let scenario = ". deploy/local/lib/scenario.sh; f() { eventually leasehold cluster remove 3; sleep 5; }; check f";
+    let text = ensure_passes(&["-c", scenario]).await?;
+    ensure!(text.contains("Node 3 is not a member"), "{text}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn clients_keep_to_the_ttl_limits_of_the_cluster() -> Result<()> {
+    let scenario = ". deploy/local/lib/scenario.sh; leasehold limits set ttl-min=5s ttl-max=30s
+        check sh -c 'sleep 5; until $LEASEHOLD_BIN ls | grep -q /lock-; do sleep 1; done'";
+    ensure_passes(&["-c", scenario]).await.map(drop)
+}
+
+#[tokio::test]
+async fn node_that_lost_its_port_to_another_process_is_inconclusive() -> Result<()> {
+    let _permit = acquire_cluster_permit().await;
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up"])?;
+    script.run_ok(&["kill", "3"])?;
+    let _other_process = std::net::TcpListener::bind(script.client_address(3))?;
+    let text = run_bash(&script, &["deploy/local/cluster.sh", "check", "--", "true"], 2)?;
+    ensure!(text.contains("\nINCONCLUSIVE: cannot bring all nodes back"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn usage_of_check_names_the_script() -> Result<()> {
+    let text = run_bash(&ClusterScript::new()?, &["deploy/local/cluster.sh", "check"], 64)?;
+    ensure!(text.contains("Usage: cluster.sh check -- <CMD>..."), "{text}");
     Ok(())
 }
 
