@@ -6,6 +6,8 @@ set -euo pipefail
 . "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/lib/binary.sh"
 export LEASEHOLD_LOCAL_DIR=${LEASEHOLD_LOCAL_DIR:-$(default_dir)}
 
+[[ $* != *$'\r' ]] || { echo "cluster.sh: the calling script has Windows line ends: convert it with dos2unix" >&2; exit 64; }
+
 has_verbs() { "$1" local-cluster --help >/dev/null 2>&1; }
 
 bin=$(binary)

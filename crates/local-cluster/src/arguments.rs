@@ -108,7 +108,9 @@ pub(crate) fn disk_fault(text: &str) -> Result<DiskFault, Failure> {
         "hang" => Ok(DiskFault::Hang),
         "full" => Ok(DiskFault::Full),
         _ => duration(text).map(DiskFault::Slow).map_err(|_| {
-            Failure::usage(format!("'{text}' is not a fault of a disk: use a duration such as 500ms, hang or full"))
+            Failure::usage(format!(
+                "'{text}' is not a fault of a disk: after the nodes, give a duration such as 500ms, hang or full"
+            ))
         }),
     }
 }

@@ -39,7 +39,7 @@ pub enum Verb {
         #[arg(long)]
         clients: bool,
     },
-    /// Cut the links between nodes or lists, as in `cut 1 2` or `cut 1,2 3`; with --one-way, only from left to right
+    /// Cut the links between every two of these nodes or lists, as in `cut 1 2` or `cut 1,2 3`; with --one-way, only from left to right
     Cut {
         #[command(flatten)]
         words: Nodes,

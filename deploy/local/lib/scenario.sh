@@ -15,6 +15,7 @@ LEASEHOLD_BIN=$(binary)
 for name in $(compgen -e | grep '^LEASEHOLD_' | grep -vxE 'LEASEHOLD_(BIN|LOCAL_PORT|LOG)'); do unset "$name"; done
 
 bad_usage() { echo "${0##*/}: $1" >&2; exit 64; }
+[[ $* != *$'\r' ]] || bad_usage "this script has Windows line ends: convert it with dos2unix"
 nodes=3
 while [[ ${1:-} = --* ]]; do
     [[ $1 != *=* ]] || set -- "${1%%=*}" "${1#*=}" "${@:2}"

@@ -9,7 +9,7 @@ mod verdict;
 
 use std::ffi::OsString;
 use std::fs::{self, File};
-use std::io::BufWriter;
+use std::io::{self, BufWriter};
 use std::ops::RangeInclusive;
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -137,7 +137,14 @@ async fn run_command(
     let failed = |error| Failure::usage(format!("cannot run {:?}: {error}", command[0]));
     let mut child = tokio::process::Command::new(&command[0]);
     child.args(&command[1..]).envs(cluster.client_variables()).kill_on_drop(true);
-    let mut child = child.spawn().map_err(failed)?;
+    let mut child = child.spawn().map_err(|error| match error.kind() {
+        // The file itself has been found.
+        io::ErrorKind::NotFound => Failure::usage(format!(
+            "cannot run {:?}: its #! line names no program, or has a Windows line end",
+            command[0]
+        )),
+        _ => failed(error),
+    })?;
     if interrupt.run_until_cancelled(child.wait()).await.is_none()
         && let Some(pid) = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()))
     {

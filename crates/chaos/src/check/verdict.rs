@@ -117,6 +117,8 @@ fn decide(run: &Run, report: &Report) -> (Outcome, String) {
             "no {mode} lock was granted while the command ran: let it run longer, and check that the cluster's limits \
              allow such locks"
         )
+    } else if run.faults.is_empty() {
+        "no verb of cluster.sh has injected a fault: look for errors in the command's output".to_owned()
     } else if let [first, ..] = report.undecided_locks() {
         format!("the search for a linearization of {first} was cut short: repeat the run, or shorten it")
     } else {
@@ -192,7 +194,7 @@ mod tests {
             (History { records: (1..=cycles).flat_map(cycle).collect(), faults: Vec::new() }, Duration::from_secs(10));
         Run {
             history,
-            faults: Vec::new(),
+            faults: vec![Fault { text: "kill 1".to_owned(), spans: vec![(1, Duration::ZERO..ended)] }],
             held_token: 0,
             status: ExitStatus::default(),
             failed_expectation: None,
@@ -214,6 +216,11 @@ mod tests {
         let mut run = run_with_cycles(49);
         run.history.records.extend((0..9).map(|_| call("a", 1..2, Call::Get, Response::Unknown)));
         assert_headline(&run, "INCONCLUSIVE: only 98 operations");
+    }
+
+    #[test]
+    fn run_without_a_fault_is_inconclusive() {
+        assert_headline(&Run { faults: Vec::new(), ..run_with_cycles(50) }, "INCONCLUSIVE: no verb");
     }
 
     #[test]

@@ -111,7 +111,7 @@ async fn background_jobs_of_a_function_end_with_it() -> Result<()> {
 
 #[tokio::test]
 async fn removed_node_need_not_serve() -> Result<()> {
-    let scenario = ". deploy/local/lib/scenario.sh; f() { eventually leasehold cluster remove 3; sleep 5; }; check f";
+    let scenario = ". deploy/local/lib/scenario.sh; f() { eventually leasehold cluster remove 3; cluster delay 1 1ms; sleep 5; }; check f";
     let text = ensure_passes(&["-c", scenario]).await?;
     ensure!(text.contains("Node 3 is not a member"), "{text}");
     Ok(())
@@ -119,7 +119,7 @@ async fn removed_node_need_not_serve() -> Result<()> {
 
 #[tokio::test]
 async fn clients_keep_to_the_ttl_limits_of_the_cluster() -> Result<()> {
-    let scenario = ". deploy/local/lib/scenario.sh; leasehold limits set ttl-min=5s ttl-max=30s
+    let scenario = ". deploy/local/lib/scenario.sh; leasehold limits set ttl-min=5s ttl-max=30s; cluster delay 1 1ms
         check sh -c 'sleep 5; until $LEASEHOLD_BIN ls | grep -q /lock-; do sleep 1; done'";
     ensure_passes(&["-c", scenario]).await.map(drop)
 }
@@ -133,6 +133,15 @@ async fn node_that_lost_its_port_to_another_process_is_inconclusive() -> Result<
     let _other_process = std::net::TcpListener::bind(script.client_address(3))?;
     let text = run_bash(&script, &["deploy/local/cluster.sh", "check", "--", "true"], 2)?;
     ensure!(text.contains("\nINCONCLUSIVE: cannot bring all nodes back"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn windows_line_ends_are_named_as_the_cause() -> Result<()> {
+    for line in ["deploy/local/cluster.sh kill 1\r", ". deploy/local/lib/scenario.sh --nodes 5\r"] {
+        let text = run_bash(&ClusterScript::new()?, &["-c", line], 64)?;
+        ensure!(text.contains("has Windows line ends"), "{text}");
+    }
     Ok(())
 }
 
