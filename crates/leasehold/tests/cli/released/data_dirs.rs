@@ -40,6 +40,13 @@ fn assert_recorded_outputs(archive: &Archive, nodes: &Nodes, id: u64, cluster: &
             // A tracked lock stores its newest 50 grants. The release had the older ones only in memory.
             history.truncate(50);
         }
+        for lock in recorded.get_mut("locks").and_then(Value::as_array_mut).into_iter().flatten() {
+            // These releases stored no difference between a success and a release without a result. Its time is still
+            // compared, as `last_released_unix_ms`.
+            if let Some(last_success) = lock.get_mut("last_success_unix_ms") {
+                *last_success = Value::Null;
+            }
+        }
         assert_matches(actual.pointer(part).unwrap(), recorded.pointer(part).unwrap(), &format!("node {id}: {file}"));
     }
 }
