@@ -23,28 +23,42 @@ BEGIN
     idle_limit interval := current_setting('idle_in_transaction_session_timeout');
     is_postgres_js boolean := current_setting('application_name') = 'postgres.js';
     highest bigint;
-    -- A statement that does nothing but call the fence, once its strings and comments are blanked out.
-    strings_and_comments CONSTANT text := $re$'[^']*'|[-][-][^\n]*|/[*]([^*]|[*]+[^*/])*[*]+/$re$;
-    only_calls CONSTANT text := $re$^\s*select(\s*[*]\s*from)?(\s*((\w+|"[^"]+")[.])?"?leasehold_fence"?$re$
-      || $re$\s*[(]([^();]|[(][^();]*[)])*[)](::\w+)?\s*(as\s+)?(\w+|"[^"]+")?\s*,?)+[\s;]*\Z$re$;
+    -- What is blanked out of a statement. A quoted name may look like either, so it is captured and put back.
+    strings_and_comments CONSTANT text := $re$(("[^"]*")+)|'[^']*'|\m[eE]'([^'\\]|\\.|'')*'|[$]\w*[$][^$]*[$]\w*[$]$re$
+      || $re$|[-][-][^\n]*|/[*]([^*]|[*]+[^*/])*[*]+/$re$;
+    blank CONSTANT text := $re$\1 $re$;
+    one_query CONSTANT text := $re$^[\s(]*(select|values|with)\M[^;']*[\s;]*\Z$re$;
+    -- A word, quoted (group 2) or not (group 4). An alias or a type (group 1) and a qualifier (group 6) do no work.
+    any_word CONSTANT text := $re$(?i)(as\s+|::\s*)?(?:"(([^"]|"")+)"|(([\w$]|[^\x01-\x7f])+))(\s*[.])?$re$;
     -- SQL's EXECUTE with the name of its statement, and what precedes that statement in PREPARE.
     only_execute CONSTANT text := $re$(?i)^\s*execute\s+(\w+|"[^"]+")[^;]*[\s;]*\Z$re$;
     prepare_as CONSTANT text := $re$(?i)^\s*prepare\s+(\w+|"[^"]+")\s*([(]([^()]|[(][^()]*[)])*[)])?\s*as\M$re$;
     query text;
     prepared_name text;
+    words name[];
   BEGIN
     -- With autocommit, the row would be unlocked before the caller reads or writes anything. A function cannot see
     -- whether BEGIN was sent, so it records this statement's time, and leasehold_fence_committed rejects a commit that
     -- no other statement precedes. A transaction that has already written, or a statement that does more, such as an
     -- UPDATE or a whole transaction in one string, has work that the call protects.
     IF txid_current_if_assigned() IS NULL THEN
-      query := regexp_replace(current_query(), strings_and_comments, ' ', 'g');
+      query := regexp_replace(current_query(), strings_and_comments, blank, 'g');
       prepared_name := substring(query FROM only_execute);
       IF prepared_name IS NOT NULL THEN
-        SELECT regexp_replace(regexp_replace(statement, strings_and_comments, ' ', 'g'), prepare_as, '') INTO query
+        SELECT regexp_replace(regexp_replace(statement, strings_and_comments, blank, 'g'), prepare_as, '') INTO query
           FROM pg_prepared_statements WHERE name = (parse_ident(prepared_name))[1];
       END IF;
-      IF query ~* only_calls THEN
+      -- A lone call is one query that names no table or view, and no other function that could use one. That leaves
+      -- PostgreSQL's own functions, except the volatile ones and those that export tables as XML.
+      words := ARRAY(
+        SELECT coalesce(replace(word[2], '""', '"'), lower(word[4] COLLATE "C"))
+          FROM regexp_matches(query, any_word, 'g') AS word WHERE query ~* one_query AND word[1] IS NULL AND word[6] IS NULL
+      );
+      IF 'leasehold_fence' = ANY (words) AND NOT EXISTS (
+        SELECT FROM pg_class WHERE relname = ANY (words) UNION ALL
+        SELECT FROM pg_proc WHERE proname = ANY (words) AND proname <> 'leasehold_fence'
+          AND (pronamespace <> 'pg_catalog'::regnamespace OR provolatile = 'v' OR proname ~ '_to_xml')
+      ) THEN
         PERFORM set_config('leasehold.lone_call_at', extract(epoch FROM statement_timestamp())::text, true);
         -- After SET CONSTRAINTS ALL IMMEDIATE, the trigger would run in this statement, and mistake that for the commit.
         SET CONSTRAINTS leasehold_fence_committed DEFERRED;

@@ -20,6 +20,29 @@ LONE_CALLS = [
     "SELECT leasehold_fence(lock_name => 'it''s; a ) -- name', lock_token => 100)",
     "/* app='bank'; */ SELECT leasehold_fence('account', 100) -- it's (traced",
     "SELECT leasehold_fence('account', 100), leasehold_fence('other', 100)",
+    f"{CALL} AS leasehold_fence_1 \n LIMIT 1::INTEGER OFFSET 0",
+    f"{CALL} IS NOT NULL AS counter FETCH FIRST 1 ROWS ONLY",
+    "SELECT leasehold_fence(concat('acc', 'ount')::varchar(99), CAST((100) AS numeric(20))::bigint)",
+    "SELECT 1 FROM leasehold_fence('counter', 100)",
+    "SELECT count(*) FROM leasehold_fence($$counter$$, 100)",
+    "SELECT f.token, 1 FROM leasehold_fence(E'it\\'s', 100) AS f(token)",
+    f"SELECT count(*) FROM ({CALL}) AS anon_1",
+    f"WITH fence AS ({CALL}) SELECT * FROM fence",
+    "VALUES (leasehold_fence('account', 100))",
+]
+# Each reads a table, or calls a function that might use one.
+QUERIES_WITH_WORK = [
+    f"{CALL} FROM Counter LIMIT 1",
+    "SELECT n FROM leasehold_fence('account', 100) AS f, public.counter",
+    """SELECT 1 FROM leasehold_fence('account', 100) AS f JOIN "A ""view"" -- quoted" ON true""",
+    f"{CALL} UNION ALL TABLE counter",
+    f"{CALL} FROM Übersicht",
+    "SELECT leasehold_fence('account', (SELECT 100 + n FROM counter))",
+    "SELECT leasehold_fence(E'it\\'s', 100) FROM counter WHERE E'it\\'s' <> ''",
+    "SELECT leasehold_fence($a$it's$a$, 100) FROM counter WHERE $$it's$$ <> ''",
+    "SELECT leasehold_fence('account', 100 + balance())",
+    f"{CALL} LIMIT 1 + public.balance()",
+    f"{CALL}, pg_notify('account', 'changed')",
 ]
 
 
@@ -42,7 +65,7 @@ def call_without_a_transaction_fails(server: Server, name: str) -> None:
 def every_spelling_of_a_lone_call_fails(server: Server, name: str) -> None:
     if server.dialect != "postgresql":
         return
-    db, _ = install(server, name)
+    db = install_with_counter(server, name)
     for statement in LONE_CALLS:
         assert_needs_transaction(db, statement)
         with db.transaction():
@@ -97,16 +120,26 @@ def statement_that_does_more_than_the_call_succeeds(server: Server, name: str) -
     assert not admits(db, "account", 100)
 
 
-def pipeline_is_a_transaction(server: Server, name: str) -> None:
-    """Drivers send a batch without BEGIN, and the server commits it as a whole."""
+def query_that_may_use_a_table_succeeds(server: Server, name: str) -> None:
     if server.dialect != "postgresql":
         return
     db = install_with_counter(server, name)
-    for batch in [(CALL, INCREMENT), (INCREMENT, CALL)]:
+    db.sql("""CREATE VIEW "A ""view"" -- quoted" AS TABLE counter; CREATE VIEW Übersicht AS TABLE counter""")
+    db.sql("CREATE FUNCTION balance() RETURNS int STABLE LANGUAGE sql AS 'TABLE counter'")
+    for statement in QUERIES_WITH_WORK:
+        assert db.sql(statement) is not None, statement
+
+
+def pipeline_is_a_transaction(server: Server, name: str) -> None:
+    """Drivers send a batch without BEGIN, and the server commits it as a whole. The fence sees no statement between two calls."""
+    if server.dialect != "postgresql":
+        return
+    db = install_with_counter(server, name)
+    for batch in [(CALL, INCREMENT), (INCREMENT, CALL), (CALL, INCREMENT, CALL)]:
         with db.connection.pipeline():
             for statement in batch:
                 db.connection.execute(statement)
-    assert db.sql("SELECT n FROM counter") == 2
+    assert db.sql("SELECT n FROM counter") == 3
 
 
 def postgres_js_gets_the_error_before_the_result(server: Server, name: str) -> None:
@@ -158,6 +191,7 @@ RULES = [
     every_spelling_of_a_lone_call_fails,
     execute_counts_as_its_prepared_statement,
     statement_that_does_more_than_the_call_succeeds,
+    query_that_may_use_a_table_succeeds,
     pipeline_is_a_transaction,
     postgres_js_gets_the_error_before_the_result,
     immediate_constraints_reject_no_transaction,
