@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import subprocess
 import sys
 import unittest
 import urllib.request
@@ -10,7 +11,7 @@ import urllib.request
 import dev_node
 from leasehold_client import AsyncLocks, LockLost, Locks
 from leasehold_client._hold.engine import engine
-from support import run_program, wait_until
+from support import TIMEOUT_S, run_program, wait_until
 
 STOPPED_LEADER_PROGRAM = """
 import sys, threading
@@ -25,6 +26,12 @@ def lead():
 
 threading.Thread(target=lead, daemon=True).start()
 started.wait()
+"""
+UNRELEASED_PROGRAM = """
+import code, sys, threading
+from leasehold_client import Locks
+lock = Locks(sys.argv[1]).lock(sys.argv[2])
+lock.acquire()
 """
 
 
@@ -41,6 +48,21 @@ class ExitStatusTest(unittest.TestCase):
             entry = max(json.load(response)["entries"], key=lambda entry: int(entry["token"]))
         self.assertEqual(entry["reason"], "released")
         return entry.get("exit_status")
+
+    def test_release_at_exit_reports_an_uncaught_exception(self):
+        for options, ending, exit_code, status in (
+            ([], "raise ValueError", 1, 1),
+            ([], "threading.Thread(target=threading.Event().wait, daemon=True).start(); raise ValueError", 1, 1),
+            ([], "lock.release(); raise ValueError", 1, None),
+            ([], "pass", 0, None),
+            ([], "code.InteractiveInterpreter().runsource('raise ValueError')", 0, None),
+            (["-i"], "raise ValueError", 0, None),
+        ):
+            with self.subTest(options=options, ending=ending):
+                command = [sys.executable, *options, "-c", UNRELEASED_PROGRAM + ending, self.address, self.name]
+                result = subprocess.run(command, input="", capture_output=True, text=True, timeout=2 * TIMEOUT_S)
+                self.assertEqual(result.returncode, exit_code, result.stderr)
+                self.assertEqual(self.last_status(), status)
 
     def test_no_exit_is_a_success(self):
         for error, status in (

@@ -12,6 +12,7 @@ import atexit
 import os
 import secrets
 import socket
+import sys
 import threading
 import time
 import weakref
@@ -59,6 +60,8 @@ class ActiveHold(LeftHold, Protocol):
     def lock_keys(self) -> Sequence[Hashable]: ...
 
     def stop(self) -> None: ...
+
+    def mark_crashed(self) -> None: ...
 
     def release(self) -> None: ...
 
@@ -191,6 +194,8 @@ class Engine:
             is_alone = not has_other_application_threads()
             for hold in holds:
                 if is_alone or not hold.is_in_use:
+                    if _has_crashed():
+                        hold.mark_crashed()
                     hold.release()
                 else:
                     hold.lost.set()
@@ -206,6 +211,8 @@ class Engine:
         def release() -> None:
             if not self.is_inherited:
                 left = [hold for hold in self.holds if hold.may_outlive_process]
+                for hold in left if _has_crashed() else ():
+                    hold.mark_crashed()
                 released = loop.run_until_complete(release_all(left))
                 loop.close()
                 _report_expiry((hold for hold in left if hold not in released), UNCONFIRMED_CAUSE)
@@ -282,6 +289,16 @@ def exit_error() -> BaseException:
         "cannot acquire a lock: the program is exiting. "
         "Register atexit handlers that need a lock after importing leasehold_client, so that they run first"
     )
+
+
+def _has_crashed() -> bool:
+    """Returns whether an uncaught exception has ended the program.
+
+    The interpreter stores its traceback before the exit handlers run. So do a prompt and tools such as pytest, which then go on. A tool's
+    traceback does not begin at the bottom of the stack.
+    """
+    traceback = getattr(sys, "last_traceback", None)
+    return traceback is not None and traceback.tb_frame.f_back is None and not hasattr(sys, "ps1")
 
 
 def _report_expiry(holds: Iterable[ActiveHold], cause: str) -> None:

@@ -18,7 +18,7 @@ from .engine import Engine, exit_error
 from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, lock_lost
 from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
 from .reporter import Reporter
-from .state_machine import FAILED, HELD, LOST, LOST_STATUS, MAX_HOLD, RELEASED, WAITING, StateMachine
+from .state_machine import FAILED_STATUS, FAILED, HELD, LOST, LOST_STATUS, MAX_HOLD, RELEASED, WAITING, StateMachine
 
 # A queued hold is lost for these reasons if the client was inactive for too long, as in a suspend. The wait then restarts.
 RESTART_REASONS = ("expired", "unknown")
@@ -191,6 +191,11 @@ class Hold:
             is_lost = self.state() == LOST and (self._is_expired or self._published_state[0] == LOST)
             self._exit_status = LOST_STATUS if is_lost else exit_status
         self.is_block_running = False
+
+    def mark_crashed(self) -> None:
+        """Makes the exit's release report a failure, unless the program has released the locks or its block has a status."""
+        if self.is_in_use and self._exit_status is None:
+            self._exit_status = FAILED_STATUS
 
     def interrupt(self, has_exit_begun: Callable[[], bool]) -> None:
         """Signals the loss, and keeps the locks for the threads that may still work under them.

@@ -98,12 +98,17 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     }
 
     String history(String name) {
+        return history("default", name);
+    }
+
+    String history(String namespace, String name) {
         try {
             var connection =
                     URI.create("http://" + http + "/v1/history").toURL().openConnection(Proxy.NO_PROXY);
             connection.setDoOutput(true);
             connection.setRequestProperty("Content-Type", "application/json");
-            connection.getOutputStream().write(("{\"name\":\"" + name + "\"}").getBytes(StandardCharsets.UTF_8));
+            var request = "{\"namespace\":\"" + namespace + "\",\"name\":\"" + name + "\"}";
+            connection.getOutputStream().write(request.getBytes(StandardCharsets.UTF_8));
             try (var body = connection.getInputStream()) {
                 return new String(body.readAllBytes(), StandardCharsets.UTF_8);
             }

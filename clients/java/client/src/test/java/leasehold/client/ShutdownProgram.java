@@ -24,6 +24,7 @@ final class ShutdownProgram {
         System.out.println("held");
         switch (arguments[0]) {
             case "return" -> {}
+            case "throw" -> throw new IllegalStateException("the job has failed");
             case "close" -> locks.close();
             case "exit" -> System.exit(3);
             case "other-client" -> Locks.builder().onLock(report -> {}).build().close();

@@ -3,6 +3,7 @@ package leasehold.client;
 import static leasehold.client.Conditions.holderToken;
 import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -65,6 +66,16 @@ class ShutdownTest {
         assertEquals(0, program.waitFor());
         assertEquals(0, holderToken(observer, "orders"));
         assertEquals(0, holderToken(observer, "stock"));
+        assertFalse(NODE.history(namespace, "orders").contains("\"exit_status\":1"));
+    }
+
+    @Test
+    void releaseAtExitReportsAnUncaughtException() throws Exception {
+        var output = start("throw");
+        assertEquals(1, program.waitFor());
+        assertTrue(output.readLine().contains("the job has failed"));
+        var history = NODE.history(namespace, "orders");
+        assertTrue(history.contains("\"exit_status\":1"), history);
     }
 
     @Test

@@ -130,6 +130,7 @@ public final class Engine {
                     "cannot acquire a lock: this client is closed, or the JVM is shutting down");
         }
         loop.startTimerThread();
+        CrashDetector.watchIfMain();
         holds.add(hold);
         if (isClosed) { // A concurrent close() may have missed this hold.
             hold.abandon();

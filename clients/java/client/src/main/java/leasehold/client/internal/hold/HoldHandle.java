@@ -336,9 +336,12 @@ public final class HoldHandle {
         }
     }
 
-    /** Releases the locks without reporting a loss. */
+    /** Releases the locks without reporting a loss. After an uncaught exception, the work has failed. */
     void releaseAtExit() {
         if (isLockNeeded) {
+            if (CrashDetector.hasMainCrashed() && exitStatus == ExitStatus.NONE) {
+                markFailed();
+            }
             release(0);
         }
     }
