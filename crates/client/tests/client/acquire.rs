@@ -240,9 +240,7 @@ async fn timed_out_wait_is_cancelled_before_returning() {
     let waiting = tokio::spawn(client.lock("a").own_lease().acquire_timeout(Duration::from_millis(200)));
     let (request, _queued) = cluster.next_acquire().await;
     assert!(request.wait_ms.unwrap() <= 200);
-    let (cancel, call) = cluster.next_cancel().await;
-    assert_eq!(cancel.request_id, request.request_id);
-    call.reply_cancelled().await;
+    cluster.next_cancel_after_timeout(&request).await.reply_cancelled().await;
     assert!(waiting.await.unwrap().unwrap().is_none());
 }
 
@@ -293,9 +291,7 @@ async fn acquire_without_response_has_unknown_outcome_and_is_cancelled() {
     let acquiring = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Try));
     let (request, _unanswered) = cluster.next_acquire().await;
     assert!(matches!(acquiring.await.unwrap(), Err(Error::FateUnknown { .. })));
-    let (cancel, call) = cluster.next_cancel().await;
-    assert_eq!(cancel.request_id, request.request_id);
-    call.reply_cancelled().await;
+    cluster.next_cancel_after_timeout(&request).await.reply_cancelled().await;
     assert!(client.settle(10 * SECOND).await);
 }
 

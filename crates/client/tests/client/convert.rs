@@ -85,9 +85,7 @@ async fn failed_upgrade_returns_shared_guard() {
 
     let upgrading = tokio::spawn(failed.guard.upgrade_timeout(Duration::from_millis(200)));
     let (request, _queued) = cluster.next_acquire().await;
-    let (cancel, call) = cluster.next_cancel().await;
-    assert_eq!(cancel.request_id, request.request_id);
-    call.reply_cancelled().await;
+    cluster.next_cancel_after_timeout(&request).await.reply_cancelled().await;
     let failed = upgrading.await.unwrap().unwrap_err();
     assert_eq!(failed.why, UpgradeFailure::TimedOut);
     assert!(failed.guard.is_held());

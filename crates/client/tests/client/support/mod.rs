@@ -260,6 +260,19 @@ impl FakeCluster {
         }
     }
 
+    /// Returns the cancel that follows a timeout of `request`. A client that was paused across that timeout first
+    /// resends the request, to learn whether it was granted meanwhile.
+    pub(crate) async fn next_cancel_after_timeout(&mut self, request: &v1::AcquireRequest) -> ReceivedCall {
+        loop {
+            let call = self.next_skipping_renewals().await;
+            match &call.operation {
+                Operation::Acquire(resent) if resent.request_id == request.request_id => {}
+                Operation::Cancel(cancel) if cancel.request_id == request.request_id => return call,
+                other => panic!("expected a cancel of {request:?}: {other:?}"),
+            }
+        }
+    }
+
     pub(crate) async fn next_release(&mut self) -> (v1::ReleaseRequest, ReceivedCall) {
         let call = self.next_skipping_renewals().await;
         match &call.operation {
