@@ -157,7 +157,9 @@ async fn replaced_cluster_is_fenced_at_its_latest_addresses() {
     for id in 1..=3 {
         old.stop(id).await;
     }
-    let backup = backup_from_data_dir(&dir).unwrap();
+    // This backup is dated by a file, and on a busy machine the real time of files is ahead of the test's virtual time.
+    let created_at_s = crate::virtual_time::clock().await.unix_time().as_secs();
+    let backup = Backup { created_at_s, ..backup_from_data_dir(&dir).unwrap() };
     assert!(backup.members[&3] != moved && backup.clusters_to_replace()[0].addresses.contains(&moved), "{backup:?}");
     let mut new = Cluster::new_stopped(1).await;
     new.restore(restore_options(&backup, Some(Duration::ZERO))).await;
