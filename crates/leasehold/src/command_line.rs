@@ -353,8 +353,7 @@ fn variable_warning(variable: &str, value: &CleanedValue) -> Option<String> {
     }
     match value.removed_chars {
         Some(removed) => Some(format!(
-            "{variable}: ignoring the surrounding {removed} and using {:?}. Older versions treat the {removed} as part \
-             of the name, so remove the {removed} or upgrade leasehold on every host",
+            "{variable}: ignoring the surrounding {removed} and using {:?}: remove the {removed}",
             value.text
         )),
         None => name_warning(variable, value.text.to_str()?),

@@ -10,12 +10,9 @@ pub enum EntryKind {
     Claim,
     /// The quorum still needs the node.
     Waiting,
-    /// Either of these, from a command before version 0.4.0.
-    Unmarked,
 }
 
-/// Returns the owner of an entry. Older commands parse the text after `node ` as a number, so they count a claim and
-/// ignore a waiting entry.
+/// Returns the owner of an entry. Commands and nodes of different versions read each other's, so the text is fixed.
 #[must_use]
 pub fn owner(node: u64, is_claim: bool) -> String {
     if is_claim { format!("node +{node}") } else { format!("node {node} (waiting)") }
@@ -27,7 +24,7 @@ pub fn parse_owner(owner: &str) -> Option<(u64, EntryKind)> {
     let (number, kind) = match (text.strip_prefix('+'), text.strip_suffix(" (waiting)")) {
         (Some(number), _) => (number, EntryKind::Claim),
         (None, Some(number)) => (number, EntryKind::Waiting),
-        (None, None) => (text, EntryKind::Unmarked),
+        (None, None) => return None,
     };
     Some((number.parse().ok()?, kind))
 }
@@ -37,12 +34,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn older_commands_count_only_claims() {
-        for (is_claim, kind) in [(true, EntryKind::Claim), (false, EntryKind::Waiting)] {
-            let owner = owner(3, is_claim);
-            assert_eq!(parse_owner(&owner), Some((3, kind)));
-            assert_eq!(owner.strip_prefix("node ").unwrap().parse::<u64>().ok(), is_claim.then_some(3));
+    fn owner_names_the_node_and_the_kind() {
+        for (is_claim, text, kind) in
+            [(true, "node +3", EntryKind::Claim), (false, "node 3 (waiting)", EntryKind::Waiting)]
+        {
+            assert_eq!(owner(3, is_claim), text);
+            assert_eq!(parse_owner(text), Some((3, kind)));
         }
-        assert_eq!(parse_owner("node 3"), Some((3, EntryKind::Unmarked)));
     }
 }

@@ -170,15 +170,10 @@ fn check_can_stop(
         let message = format!("the cluster has no node {node}: `leasehold cluster status` lists its nodes");
         return Err(CheckError::Rejected(message));
     };
-    let may_stop = |other: &&NodeStatus| {
-        // An older command may be waiting for this very node, so its entry counts only if it could be approved now.
-        let is_approvable = quorum.health(other).failures_tolerated_after_stop.is_some();
-        stopping.ahead.contains(&(other.id, EntryKind::Claim))
-            || is_approvable && stopping.ahead.contains(&(other.id, EntryKind::Unmarked))
-    };
+    let may_stop = |other: &&NodeStatus| stopping.ahead.contains(&(other.id, EntryKind::Claim));
     let ahead = status.nodes.iter().filter(|other| other.up && other.id != node).filter(may_stop);
     let ahead: Vec<u64> = ahead.map(|other| other.id).collect();
-    let spare = quorum.health(member).failures_tolerated_after_stop;
+    let spare = quorum::tolerated_after_stop(member);
     // The responding node may be the only one that cannot reach it.
     let is_down = !member.up && status.nodes.iter().flat_map(|other| &other.round_trips).all(|to| to.node != node);
     let mut running_voters = status.nodes.iter().filter(|other| other.up && other.catching_up.is_none());
@@ -255,15 +250,6 @@ mod tests {
         assert!(check.may_skip_queue(&status, now.after(RESERVATION_TTL)));
         check.reserves = false;
         assert!(!check.may_skip_queue(&status, now), "a single check cannot outlast an approval");
-    }
-
-    #[test]
-    fn waiting_command_of_older_version_does_not_block_sick_node() {
-        let stopping = StoppingNodes { ahead: vec![(1, EntryKind::Unmarked)], all: vec![1] };
-        for (applied, tolerated, expected) in [([9, 1, 9], 0, Safe), ([9, 9, 9], 1, NeededForQuorum)] {
-            let status = quorum::status_fixture(&applied, Some(tolerated));
-            assert_eq!(check_can_stop(&status, 2, &stopping).unwrap().0, expected, "{applied:?}");
-        }
     }
 
     #[test]

@@ -157,14 +157,9 @@ impl Client {
     }
 
     /// Returns one page of the locks that have waiters and whose names begin with `prefix`, longest wait first. For the
-    /// first page, `page_token` is empty. Older nodes do not support this.
+    /// first page, `page_token` is empty.
     pub async fn list_awaited_page(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
-        let request = v1::ListRequest { longest_wait_first: true, ..self.page_request(prefix, page_token) };
-        let page = self.fetch_page(request).await?;
-        if page.longest_wait_first {
-            return Ok(page);
-        }
-        Err(Error::server("the node is too old to list locks by longest wait: upgrade the node"))
+        self.fetch_page(v1::ListRequest { longest_wait_first: true, ..self.page_request(prefix, page_token) }).await
     }
 
     /// Like [`Client::list_awaited_page`], but for every namespace that this client may read.
@@ -173,26 +168,13 @@ impl Client {
         prefix: &str,
         page_token: &str,
     ) -> Result<v1::ListResponse, Error> {
-        self.fetch_page_in_all_namespaces(v1::ListRequest {
-            longest_wait_first: true,
-            ..self.page_request(prefix, page_token)
-        })
-        .await
+        let request = self.page_request(prefix, page_token);
+        self.fetch_page(v1::ListRequest { longest_wait_first: true, all_namespaces: true, ..request }).await
     }
 
     /// Like [`Client::list_page`], but for every namespace that this client may read, ordered by namespace and name.
-    /// Older nodes do not support this.
     pub async fn list_page_in_all_namespaces(&self, prefix: &str, page_token: &str) -> Result<v1::ListResponse, Error> {
-        self.fetch_page_in_all_namespaces(self.page_request(prefix, page_token)).await
-    }
-
-    async fn fetch_page_in_all_namespaces(&self, request: v1::ListRequest) -> Result<v1::ListResponse, Error> {
-        let too_old = || Error::server("the node is too old to list all namespaces: upgrade the node");
-        match self.fetch_page(v1::ListRequest { all_namespaces: true, ..request }).await {
-            Ok(page) if !page.all_namespaces => Err(too_old()),
-            Err(Error::InvalidArgument { field, .. }) if field == "all_namespaces" => Err(too_old()),
-            result => result,
-        }
+        self.fetch_page(v1::ListRequest { all_namespaces: true, ..self.page_request(prefix, page_token) }).await
     }
 
     fn page_request(&self, prefix: &str, page_token: &str) -> v1::ListRequest {

@@ -29,7 +29,8 @@ const POLL_DELAY: Duration = Duration::from_millis(500);
 /// The initial delay after a failed poll. It is short because the node may have died, so that another should be polled
 /// soon. It doubles with each failure, because something on the network path may be blocking the status call.
 const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
-/// The long-poll timeout. Older nodes respond immediately, and are polled again after this interval.
+/// The long-poll timeout. A node with too many long polls responds immediately, and is polled again after this
+/// interval.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// How often to check whether a configured endpoint is available again.
 const FAILBACK_CHECK_INTERVAL: Duration = Duration::from_secs(5);

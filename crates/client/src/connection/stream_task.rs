@@ -127,7 +127,6 @@ impl StreamTask {
         self.stream.deliver(frame);
         let problem = match &ping {
             Some(Some(Answer::Error(error))) if Code::from(error.code) == Code::Unavailable => Some(&error.message),
-            // An older node rejects the ping as invalid, which shows that it is alive.
             Some(_) => None,
             None if has_write_result => None,
             None => return Ok(()),

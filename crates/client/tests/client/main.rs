@@ -11,7 +11,6 @@ mod fake;
 mod grant_loss;
 mod guard;
 mod liveness;
-mod older_nodes;
 mod session;
 mod shutdown;
 mod support;

@@ -282,18 +282,6 @@ impl<'a> AcquireCall<'a> {
         }
     }
 
-    /// Undoes a grant from an older node that ignored the minimum hold, and returns the error for the caller.
-    pub(crate) async fn reject_grant_without_min_hold(&self, request: AcquireHandle) -> Error {
-        // After a failure, the cancellation continues in the background.
-        let _ = request.cancel(CANCEL_TIMEOUT).await;
-        let message = format!(
-            "cannot acquire {} with a minimum hold, because the node is too old: upgrade the nodes and run \
-             `leasehold cluster raise-level`",
-            self.spec.format_names()
-        );
-        Error::Refused { reason: "LEVEL_TOO_LOW".to_owned(), message, over_limit: false }
-    }
-
     /// Returns the grant with a local deadline that the caller can rely on, renewing the lease first if necessary
     /// (RULES.md, M50).
     pub(crate) async fn confirm_grant(

@@ -62,9 +62,6 @@ pub(crate) async fn execute_acquire(
         let may_self_deadlock = !retried && !spec.actor.is_empty() && inner.spawner.has_tracked_tasks();
         let mut request = AcquireHandle::new(inner, spec, cancel_tx.cloned())?;
         let outcome = match call.send_with_retries(&mut request).await {
-            Ok(RequestOutcome::Granted(granted)) if granted.min_hold_ms < spec.min_hold_ms => {
-                return Err(call.reject_grant_without_min_hold(request).await);
-            }
             Ok(RequestOutcome::Granted(granted)) => call.confirm_grant(&request, &granted).await?,
             Ok(RequestOutcome::NotGranted(outcome)) => outcome,
             Ok(RequestOutcome::DeadlineExceeded) => return call.cancel_after_timeout(request).await,
