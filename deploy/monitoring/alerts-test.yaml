@@ -325,8 +325,8 @@ tests:
   - name: a node that is open in plaintext, and one that is being converted
     interval: 4m
     input_series:
-      - {series: 'leasehold_open_in_plaintext{instance="1"}', values: '1x450'}
-      - {series: 'leasehold_open_in_plaintext{instance="2"}', values: '0x100 1x200 0x150'}
+      - {series: 'leasehold_plaintext_exposed{instance="1"}', values: '1x450'}
+      - {series: 'leasehold_plaintext_exposed{instance="2"}', values: '0x100 1x200 0x150'}
     alert_rule_test:
       - {eval_time: 23h, alertname: LeaseholdPlaintext}
       - eval_time: 25h
@@ -352,18 +352,3 @@ tests:
               summary: "The certificate of 1 expires in 6d 22h 0m 0s"
               action: "Replace the certificate and its key. No restart is needed."
               runbook: docs/runbook.md#certificate-about-to-expire
-
-  - name: the plaintext alert fires once per node before, during and after an upgrade
-    interval: 4m
-    input_series:
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="old"}', values: '1x380'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="upgraded"}', values: '1x380'}
-      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="upgraded"}', values: '_x200 1x180'}
-      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="new"}', values: '1x380'}
-    promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname="LeaseholdPlaintext",alertstate="firing"})
-        eval_time: 25h
-        exp_samples:
-          - {labels: '{instance="old"}', value: 1}
-          - {labels: '{instance="upgraded"}', value: 1}
-          - {labels: '{instance="new"}', value: 1}

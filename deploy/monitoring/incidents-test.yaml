@@ -16,7 +16,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="1"}', values: '2.68e+08x7 stale _x2 2.68e+08x52'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="1"}', values: '2.68e+08x7 stale _x2 2.68e+08x52'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="1"}', values: '0x7 stale _x2 0x52'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="1"}', values: '0x7 stale _x2 0x52'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="1"}', values: '0x7 stale _x2 0x52'}
       - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x11 0x2 1x24 0 1x22'}
       - {series: 'leasehold_ready{cluster="c",instance="2"}', values: '1x11 stale _x2 1x24 stale 0x2 1x19'}
       - {series: 'leasehold_has_leader{cluster="c",instance="2"}', values: '1x11 stale _x2 1x24 stale 0 1x21'}
@@ -27,7 +27,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="2"}', values: '2.68e+08x11 stale _x2 2.68e+08x24 stale 2.68e+08x22'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="2"}', values: '2.68e+08x11 stale _x2 2.68e+08x24 stale 2.68e+08x22'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="2"}', values: '0x11 stale _x2 0x24 stale 0x22'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="2"}', values: '0x11 stale _x2 0x24 stale 0x22'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="2"}', values: '0x11 stale _x2 0x24 stale 0x22'}
       - {series: 'up{job="leasehold",cluster="c",instance="3"}', values: '1x15 0x1 1x45'}
       - {series: 'leasehold_ready{cluster="c",instance="3"}', values: '1x15 stale _x1 0 1x44'}
       - {series: 'leasehold_has_leader{cluster="c",instance="3"}', values: '1x15 stale _x1 0 1x44'}
@@ -37,23 +37,23 @@ tests:
       - {series: 'leasehold_states_differ_total{cluster="c",instance="3"}', values: '0x15 stale _x1 0x45'}
       - {series: 'leasehold_disk_bytes{cluster="c",instance="3"}', values: '2.68e+08x15 stale _x1 2.68e+08x45'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="3"}', values: '2.68e+08x15 stale _x1 2.68e+08x45'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="hold",result="ok",api="http"}', values: '13 25 39 53 56 58 61 71 79 86 91 95 99 104 108 113 stale _x25 1 3 13 19 21 30 44 57 70 80 82 84 85x1 86 88 90 91x4'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="end_hold",result="ok",api="http"}', values: '13 25 39 53 56 58 61 71 79 86 91 94 98 103 108 113 stale _x23 0x1 2 4 14 19 21 31 45 58 71 81 83 85x2 87 88 90 92x4'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="hold",result="ok",api="http"}', values: '13 25 39 53 56 58 61 71 79 86 91 95 99 104 108 113 stale _x25 1 3 13 19 21 30 44 57 70 80 82 84 85x1 86 88 90 91x4'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="end_hold",result="ok",api="http"}', values: '13 25 39 53 56 58 61 71 79 86 91 94 98 103 108 113 stale _x23 0x1 2 4 14 19 21 31 45 58 71 81 83 85x2 87 88 90 92x4'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="3"}', values: '0x15 stale _x1 0x45'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="3"}', values: '0x15 stale _x1 0x45'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="3"}', values: '0x15 stale _x1 0x45'}
       - {series: 'leasehold_failures_tolerated{cluster="c",instance="3"}', values: '_ _x7 0x2 1 0x2 1 stale _x23 0x3 1x7 0x3 1 0x2 1 0 1x1'}
       - {series: 'leasehold_failures_tolerated{cluster="c",instance="2"}', values: '_ _x15 0x3 1x9 0 1 0 1x6 stale _x23'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="hold",result="ok",api="http"}', values: '_ _x16 4 9 13 15 17 20 23 28 31 33 36 39 43 45 47x23 48x5 51 54 62'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="end_hold",result="ok",api="http"}', values: '_ _x16 5 10 13 15 18 21 24 29 32 34 37 40 43 45 47x28 48 51 54 62'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x31 1x23 2x7'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="hold",result="ok",api="http"}', values: '_ _x31 2 5 7 10 14 18 21 24 stale _x15 0x7'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="end_hold",result="ok",api="http"}', values: '_ _x31 2 5 7 9 14 18 20 24 stale _x1 0x21'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x39 1x13 2x9'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x40 1x22'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="end_hold",result="given_up",api="http"}', values: '_ _x41 1x21'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="hold",result="held",api="http"}', values: '_ _x41 1x21'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="hold",result="NO_LEADER",api="http"}', values: '_ _x55 1x7'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x58 1x4'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="hold",result="ok",api="http"}', values: '_ _x16 4 9 13 15 17 20 23 28 31 33 36 39 43 45 47x23 48x5 51 54 62'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="end_hold",result="ok",api="http"}', values: '_ _x16 5 10 13 15 18 21 24 29 32 34 37 40 43 45 47x28 48 51 54 62'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x31 1x23 2x7'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="hold",result="ok",api="http"}', values: '_ _x31 2 5 7 10 14 18 21 24 stale _x15 0x7'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="end_hold",result="ok",api="http"}', values: '_ _x31 2 5 7 9 14 18 20 24 stale _x1 0x21'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x39 1x13 2x9'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x40 1x22'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="end_hold",result="given_up",api="http"}', values: '_ _x41 1x21'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="hold",result="held",api="http"}', values: '_ _x41 1x21'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="hold",result="NO_LEADER",api="http"}', values: '_ _x55 1x7'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x58 1x4'}
     promql_expr_test:
       - expr: &fired count by (alertname, severity) (max_over_time(ALERTS{alertstate="firing"}[1h]))
         eval_time: 16m
@@ -71,7 +71,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="1"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="1"}', values: '2.68e+08x50 2.67e+08x12'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="1"}', values: '0x63'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="1"}', values: '0x63'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="1"}', values: '0x63'}
       - {series: 'leasehold_certificate_expires_seconds{cluster="c",instance="1"}', values: '63072000x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x63'}
       - {series: 'leasehold_ready{cluster="c",instance="2"}', values: '1x63'}
@@ -83,7 +83,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="2"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="2"}', values: '2.68e+08x46 2.67e+08x16'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="2"}', values: '0x63'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="2"}', values: '0x63'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="2"}', values: '0x63'}
       - {series: 'leasehold_certificate_expires_seconds{cluster="c",instance="2"}', values: '63072000x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="3"}', values: '1x63'}
       - {series: 'leasehold_ready{cluster="c",instance="3"}', values: '1x63'}
@@ -95,9 +95,9 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="3"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="3"}', values: '2.68e+08x46 2.67e+08x16'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="3"}', values: '0x63'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="hold",result="ok",api="http"}', values: '8 22 36 50 64 78 92 106 120 134 148 161 175 189 203 216 230 244 258 271 285 298 312 325 339 353 367 381 395 409 422 436 449 463 477 491 505 519 533 545 554 563 573 581 589 599 608 617 625 633 643 651 658 665 674 683 693 702 710 719 728 736 748 761'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="end_hold",result="ok",api="http"}', values: '8 22 36 50 64 78 92 106 120 134 148 161 175 189 203 216 230 244 258 271 285 298 312 325 339 353 367 381 395 409 422 436 449 463 477 491 505 519 533 545 554 563 572 581 589 599 608 617 625 633 643 650 658 665 674 683 692 701 710 719 727 736 747 761'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="3"}', values: '0x63'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="hold",result="ok",api="http"}', values: '8 22 36 50 64 78 92 106 120 134 148 161 175 189 203 216 230 244 258 271 285 298 312 325 339 353 367 381 395 409 422 436 449 463 477 491 505 519 533 545 554 563 573 581 589 599 608 617 625 633 643 651 658 665 674 683 693 702 710 719 728 736 748 761'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="end_hold",result="ok",api="http"}', values: '8 22 36 50 64 78 92 106 120 134 148 161 175 189 203 216 230 244 258 271 285 298 312 325 339 353 367 381 395 409 422 436 449 463 477 491 505 519 533 545 554 563 572 581 589 599 608 617 625 633 643 650 658 665 674 683 692 701 710 719 727 736 747 761'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="3"}', values: '0x63'}
       - {series: 'leasehold_certificate_expires_seconds{cluster="c",instance="3"}', values: '63072000x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="4"}', values: '1x63'}
       - {series: 'leasehold_ready{cluster="c",instance="4"}', values: '1x63'}
@@ -109,7 +109,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="4"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="4"}', values: '2.68e+08x48 2.67e+08x14'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="4"}', values: '0x63'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="4"}', values: '0x63'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="4"}', values: '0x63'}
       - {series: 'leasehold_certificate_expires_seconds{cluster="c",instance="4"}', values: '63072000x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="5"}', values: '1x63'}
       - {series: 'leasehold_ready{cluster="c",instance="5"}', values: '1x7 0x55'}
@@ -121,7 +121,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="5"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="5"}', values: '2.68e+08x63'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="5"}', values: '0x63'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="5"}', values: '0x63'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="5"}', values: '0x63'}
       - {series: 'leasehold_certificate_expires_seconds{cluster="c",instance="5"}', values: '63072000x63'}
     promql_expr_test:
       - expr: *fired
@@ -142,9 +142,9 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="1"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="1"}', values: '2.68e+08x63'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="1"}', values: '0x63'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="hold",result="ok",api="http"}', values: '2 15 28 43 54 56 58 64 74 79 87 92 96 101 105 109 113 118 123 128 130 133 136 138 143 147 149 153 154 158 161 162 166 167 169 170 173 177 180 183 186 188 191 193 197 208 211 214 226 239 252 266 273 275 278x3 279 281x4'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="end_hold",result="ok",api="http"}', values: '3 16 29 44 55 57 59 65 75 80 88 92 97 101 106 110 114 119 124 129 131 133 136 139 144 148 150 154 155 159 161 163 166 168 170 171 174 178 181 184 186 188 191 194 198 209 212 215 227 240 253 267 273 276 278 279x2 281 282x4'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="1"}', values: '0x63'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="hold",result="ok",api="http"}', values: '2 15 28 43 54 56 58 64 74 79 87 92 96 101 105 109 113 118 123 128 130 133 136 138 143 147 149 153 154 158 161 162 166 167 169 170 173 177 180 183 186 188 191 193 197 208 211 214 226 239 252 266 273 275 278x3 279 281x4'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="end_hold",result="ok",api="http"}', values: '3 16 29 44 55 57 59 65 75 80 88 92 97 101 106 110 114 119 124 129 131 133 136 139 144 148 150 154 155 159 161 163 166 168 170 171 174 178 181 184 186 188 191 194 198 209 212 215 227 240 253 267 273 276 278 279x2 281 282x4'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="1"}', values: '0x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x63'}
       - {series: 'leasehold_ready{cluster="c",instance="2"}', values: '1x63'}
       - {series: 'leasehold_has_leader{cluster="c",instance="2"}', values: '1x63'}
@@ -155,7 +155,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="2"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="2"}', values: '2.68e+08x63'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="2"}', values: '0x63'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="2"}', values: '0x63'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="2"}', values: '0x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="3"}', values: '1x18 0 1x1 0x2 1 0x3 1 0 1x5 0x1 1 0x1 1x4 0x3 1x2 0 1 0 1x1 0 1x1 0'}
       - {series: 'leasehold_ready{cluster="c",instance="3"}', values: '1x12 0 1x3 0 stale 0x1 stale _x2 0 stale _x3 0 stale 0x5 stale _x1 0 stale _x1 0x4 stale _x3 0x2 stale 0 stale 0x1 stale 0x1 stale'}
       - {series: 'leasehold_has_leader{cluster="c",instance="3"}', values: '1x12 0 1x3 0 stale 0x1 stale _x2 0 stale _x3 1 stale 1 0 1 0x2 stale _x1 1 stale _x1 0x1 1 0x1 stale _x3 0x1 1 stale 0 stale 1 0 stale 1x1 stale'}
@@ -165,15 +165,15 @@ tests:
       - {series: 'leasehold_states_differ_total{cluster="c",instance="3"}', values: '0x18 stale 0x1 stale _x2 0 stale _x3 0 stale 0x5 stale _x1 0 stale _x1 0x4 stale _x3 0x2 stale 0 stale 0x1 stale 0x1 stale'}
       - {series: 'leasehold_disk_bytes{cluster="c",instance="3"}', values: '2.68e+08x18 stale 2.68e+08x1 stale _x2 2.68e+08 stale _x3 2.68e+08 stale 2.68e+08x5 stale _x1 2.68e+08 stale _x1 2.68e+08x4 stale _x3 2.68e+08x2 stale 2.68e+08 stale 2.68e+08x1 stale 2.68e+08x1 stale'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="3"}', values: '2.68e+08x6 2.66e+08 0x4 2.05e+04 8.19e+03x2 4.1e+03x1 stale 0x1 stale _x2 0 stale _x3 0 stale 0x5 stale _x1 0 stale _x1 0x4 stale _x3 0x2 stale 0 stale 0x1 stale 0x1 stale'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="hold",result="NOT_FOUNDED",api="http"}', values: '1x12 stale _x50'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="3",door="http",call="hold",result="ok",api="http"}', values: '0x12 stale _x50'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="hold",result="NOT_FOUNDED",api="http"}', values: '1x12 stale _x50'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="3",call="hold",result="ok",api="http"}', values: '0x12 stale _x50'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="3"}', values: '0x18 stale 0x1 stale _x2 0 stale _x3 0 stale 0x5 stale _x1 0 stale _x1 0x4 stale _x3 0x2 stale 0 stale 0x1 stale 0x1 stale'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="3"}', values: '0x18 stale 0x1 stale _x2 0 stale _x3 0 stale 0x5 stale _x1 0 stale _x1 0x4 stale _x3 0x2 stale 0 stale 0x1 stale 0x1 stale'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x54 1x8'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="end_hold",result="ok",api="http"}', values: '_ _x54 1 3x3 6 8 11 22'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="hold",result="ok",api="http"}', values: '_ _x55 2 3x1 4 6 9 11 22'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x56 1x6'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x58 1x4'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="3"}', values: '0x18 stale 0x1 stale _x2 0 stale _x3 0 stale 0x5 stale _x1 0 stale _x1 0x4 stale _x3 0x2 stale 0 stale 0x1 stale 0x1 stale'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x54 1x8'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="end_hold",result="ok",api="http"}', values: '_ _x54 1 3x3 6 8 11 22'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="hold",result="ok",api="http"}', values: '_ _x55 2 3x1 4 6 9 11 22'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x56 1x6'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="end_hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x58 1x4'}
     promql_expr_test:
       - expr: *fired
         eval_time: 16m
@@ -195,7 +195,7 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="1"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="1"}', values: '2.68e+08x63'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="1"}', values: '0x63'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="1"}', values: '0x63'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="1"}', values: '0x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="2"}', values: '1x63'}
       - {series: 'leasehold_ready{cluster="c",instance="2"}', values: '1x63'}
       - {series: 'leasehold_has_leader{cluster="c",instance="2"}', values: '1x63'}
@@ -205,10 +205,10 @@ tests:
       - {series: 'leasehold_states_differ_total{cluster="c",instance="2"}', values: '0x63'}
       - {series: 'leasehold_disk_bytes{cluster="c",instance="2"}', values: '2.68e+08x63'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="2"}', values: '2.68e+08x63'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="hold",result="ok",api="http"}', values: '6 19 32 46 54 55 57 65 75 81 86 91 95 100 104 107 113 118 122 125 127 129 132 136 140 144 147 149 153 156 158 160 161x31'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="end_hold",result="ok",api="http"}', values: '7 20 33 47 54 56 58 65 76 82 87 92 96 100 104 108 113 119 123 126 128 130 133 136 141 145 147 150 154 157 159 160 162x31'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="hold",result="ok",api="http"}', values: '6 19 32 46 54 55 57 65 75 81 86 91 95 100 104 107 113 118 122 125 127 129 132 136 140 144 147 149 153 156 158 160 161x31'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="end_hold",result="ok",api="http"}', values: '7 20 33 47 54 56 58 65 76 82 87 92 96 100 104 108 113 119 123 126 128 130 133 136 141 145 147 150 154 157 159 160 162x31'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="2"}', values: '0x63'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="2"}', values: '0x63'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="2"}', values: '0x63'}
       - {series: 'up{job="leasehold",cluster="c",instance="3"}', values: '1x7 0x55'}
       - {series: 'leasehold_ready{cluster="c",instance="3"}', values: '1x7 stale _x55'}
       - {series: 'leasehold_has_leader{cluster="c",instance="3"}', values: '1x7 stale _x55'}
@@ -219,11 +219,11 @@ tests:
       - {series: 'leasehold_disk_bytes{cluster="c",instance="3"}', values: '2.68e+08x7 stale _x55'}
       - {series: 'leasehold_disk_free_bytes{cluster="c",instance="3"}', values: '2.68e+08x7 stale _x55'}
       - {series: 'leasehold_connections_refused_total{cluster="c",instance="3"}', values: '0x7 stale _x55'}
-      - {series: 'leasehold_open_in_plaintext{cluster="c",instance="3"}', values: '0x7 stale _x55'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="hold",result="held",api="http"}', values: '_ _x32 2 3x29'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="end_hold",result="ok",api="http"}', values: '_ _x32 2 4 6 11 16 19 23 26 29 32 35 41 52 55 59 71 84 97 111 118 120 122 124 127 129 132 134 137 140 145 153'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="1",door="http",call="hold",result="ok",api="http"}', values: '_ _x32 0 2 4 8 13 16 20 24 26 29 33 38 49 52 56 68 81 94 108 115 118 120 122 124 127 129 132 134 138 142 150'}
-      - {series: 'leasehold_calls_total{cluster="c",instance="2",door="http",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x32 1x30'}
+      - {series: 'leasehold_plaintext_exposed{cluster="c",instance="3"}', values: '0x7 stale _x55'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="hold",result="held",api="http"}', values: '_ _x32 2 3x29'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="end_hold",result="ok",api="http"}', values: '_ _x32 2 4 6 11 16 19 23 26 29 32 35 41 52 55 59 71 84 97 111 118 120 122 124 127 129 132 134 137 140 145 153'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="1",call="hold",result="ok",api="http"}', values: '_ _x32 0 2 4 8 13 16 20 24 26 29 33 38 49 52 56 68 81 94 108 115 118 120 122 124 127 129 132 134 138 142 150'}
+      - {series: 'leasehold_calls_total{cluster="c",instance="2",call="hold",result="FATE_UNKNOWN",api="http"}', values: '_ _x32 1x30'}
     promql_expr_test:
       - expr: *fired
         eval_time: 13m

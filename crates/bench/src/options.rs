@@ -62,7 +62,7 @@ pub struct LoadArgs {
     #[arg(long)]
     pub(super) start: bool,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, alias = "callers", default_value_t = 64, value_name = "N", value_parser = positive_parser(CLIENTS_MAX))]
+    #[arg(long, default_value_t = 64, value_name = "N", value_parser = positive_parser(CLIENTS_MAX))]
     pub(super) concurrency: usize,
     /// Number of connections that the clients share (at most --concurrency)
     #[arg(long, default_value_t = 8, value_name = "N", value_parser = positive_parser(CONNECTIONS_MAX))]
@@ -108,7 +108,7 @@ pub struct SessionsArgs {
     #[arg(long, default_value_t = 1_000, value_name = "N", value_parser = positive_parser(SESSIONS_MAX))]
     pub(super) sessions: usize,
     /// Interval between renewals of a session (default: a third of --ttl)
-    #[arg(long, alias = "every", value_parser = parse_duration, value_name = "DUR")]
+    #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(super) renew_interval: Option<Duration>,
     #[command(flatten)]
     pub(super) load: LoadArgs,
@@ -243,19 +243,6 @@ mod tests {
         };
         let (workload, load) = command.workload().unwrap();
         validate_args(&workload, load, load.connections).expect_err("should be rejected").message
-    }
-
-    #[test]
-    fn legacy_flag_names_are_accepted() {
-        for (legacy, current) in [
-            ("sessions --callers 3 --every 2s", "sessions --concurrency 3 --renew-interval 2s"),
-            ("compare --callers 3", "compare --concurrency 3"),
-        ] {
-            assert_eq!(
-                format!("{:?}", parse_command(legacy).unwrap()),
-                format!("{:?}", parse_command(current).unwrap())
-            );
-        }
     }
 
     #[test]

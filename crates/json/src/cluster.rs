@@ -16,9 +16,6 @@ pub struct StatusJson<'a> {
     version: &'a str,
     /// The reason why the cluster is unavailable, if it is.
     unavailable_reason: Option<&'a str>,
-    /// Legacy alias for `unavailable_reason`.
-    #[serde(rename = "trouble")]
-    legacy_unavailable_reason: Option<&'a str>,
     /// Warnings that do not affect availability, such as clock skew.
     advice: Option<&'a str>,
     /// The number of additional node failures that the cluster can tolerate. `None` if the cluster is unavailable.
@@ -116,7 +113,6 @@ impl<'a> From<&'a StatusResponse> for StatusJson<'a> {
             cluster_id: &status.cluster_id,
             version: &status.version,
             unavailable_reason: non_empty(&status.trouble),
-            legacy_unavailable_reason: non_empty(&status.trouble),
             advice: non_empty(&status.advice),
             failures_tolerated: status.failures_tolerated,
             secret_rotation: SecretRotation::from_nodes(&status.nodes),
@@ -184,10 +180,9 @@ mod tests {
     }
 
     #[test]
-    fn unavailable_reason_keeps_its_legacy_alias() {
+    fn trouble_is_reported_as_the_unavailable_reason() {
         let status = StatusResponse { trouble: "no quorum".to_owned(), ..Default::default() };
         let json = serde_json::to_value(StatusJson::from(&status)).unwrap();
         assert_eq!(json["unavailable_reason"], "no quorum");
-        assert_eq!(json["trouble"], "no quorum");
     }
 }

@@ -41,9 +41,6 @@ const PATH_VARIABLES: [&str; 9] = [
 /// Variables that hold passwords. Any character is allowed, and errors never include the value.
 const SECRET_VARIABLES: [&str; 1] = ["LEASEHOLD_CONSOLE_PASSWORD"];
 
-/// Pairs of current and former variable names. The former name is used if the current one is unset.
-const RENAMED_VARIABLES: [(&str, &str); 1] = [("LEASEHOLD_GRACE_PERIOD", "LEASEHOLD_QUIET")];
-
 const VARIABLE_PREFIX: &str = "LEASEHOLD_";
 /// Variables that have no flag: the log filter, those that `lock` sets for its command, and the binary path used by the
 /// scripts in `deploy`.
@@ -131,7 +128,6 @@ fn misspelled_variable_warning(name: &str) -> Option<String> {
     }
     let mut known: BTreeSet<String> =
         VARIABLES_WITHOUT_FLAG.iter().map(|name| VARIABLE_PREFIX.to_owned() + name).collect();
-    known.extend(RENAMED_VARIABLES.map(|(_, former)| former.to_owned()));
     collect_variables(&Cli::command(), &mut known);
     if known.contains(name) {
         return None;
@@ -231,13 +227,11 @@ fn apply_env_defaults(command: Command, lookup: Lookup<'_>, variables: &mut Vec<
         let Some(name) = flag.get_env().and_then(OsStr::to_str).map(str::to_owned) else { return flag };
         let id = flag.get_id().to_string();
         let flag = flag.env(None);
-        let read = |name: &str| {
-            let raw_value = lookup(name)?;
-            let value = parse_variable(&flag, name, &raw_value, lookup);
-            (!matches!(value, Ok(None))).then(|| (name.to_owned(), raw_value, value))
-        };
-        let former = || read(RENAMED_VARIABLES.iter().find(|(new, _)| *new == name)?.1);
-        let Some((name, raw_value, value)) = read(&name).or_else(former) else { return flag };
+        let Some(raw_value) = lookup(&name) else { return flag };
+        let value = parse_variable(&flag, &name, &raw_value, lookup);
+        if matches!(value, Ok(None)) {
+            return flag;
+        }
         let text = value.as_ref().ok().and_then(Option::as_ref).map(|value| value.text.clone());
         variables.push(EnvVariable { name, flag: id, raw_value, value });
         match text {

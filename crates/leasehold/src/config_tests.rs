@@ -55,7 +55,7 @@ fn only_a_node_on_loopback_forms_a_cluster_by_itself() {
 #[test]
 fn removed_restore_settings_only_cause_a_warning_and_a_wait() {
     use crate::command_line::tests::parse_with_env;
-    let variables = ["BOOTSTRAP_FROM", "RESTORE", "GRACE_PERIOD", "QUIET", "HOLDERS_STOPPED"];
+    let variables = ["BOOTSTRAP_FROM", "RESTORE", "GRACE_PERIOD", "HOLDERS_STOPPED"];
     for variable in variables.map(|name| format!("LEASEHOLD_{name}")) {
         let parsed = parse_with_env("serve --data-dir /data", &[(&variable, "1")]).unwrap();
         let crate::cli::CliCommand::Serve(args) = parsed.subcommand else { panic!("serve") };
@@ -370,9 +370,9 @@ fn hostname_node_id_works_from_flag_and_file() {
 }
 
 #[test]
-fn plaintext_accepts_current_and_legacy_values() {
+fn plaintext_accepts_its_values_in_any_case() {
     use encryption::PlaintextPolicy::{Allow, Deny};
-    for (word, expected) in [("allow", Allow), ("taken", Allow), ("deny", Deny), ("Refused", Deny)] {
+    for (word, expected) in [("allow", Allow), ("deny", Deny), ("Deny", Deny)] {
         assert_eq!(parse_flags(&["--plaintext", word]).encryption.plaintext, Some(expected), "{word}");
         assert_eq!(parse_toml(&format!("plaintext = '{word}'")).unwrap().plaintext, Some(expected), "{word}");
     }

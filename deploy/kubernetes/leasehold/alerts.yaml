@@ -210,7 +210,7 @@ groups:
           action: "Finish the upgrade: install the new version on the remaining nodes."
           runbook: docs/runbook.md#mixed-versions
       - alert: LeaseholdFormatLevelNotRaised
-        # Only if every voter supports a higher level. Older builds do not report these metrics.
+        # Only if every voter supports a higher level.
         expr: |
           count by (cluster) (leasehold_format_level_supported > leasehold_format_level) >= max by (cluster) (leasehold_voters)
         for: 1d
@@ -221,8 +221,7 @@ groups:
           runbook: docs/runbook.md#mixed-versions
       - alert: LeaseholdPlaintext
         # Expected during a migration to TLS, so alert only if the migration is left unfinished.
-        # Nodes of earlier builds export only the second name.
-        expr: (leasehold_plaintext_exposed or leasehold_open_in_plaintext) == 1
+        expr: leasehold_plaintext_exposed == 1
         for: 1d
         labels: {severity: ticket}
         annotations:
@@ -252,7 +251,7 @@ groups:
           action: "Check the job's scheduler and `leasehold history`. If the job is retired, run `leasehold untrack`."
           runbook: docs/runbook.md#lock-alerts
       - alert: LeaseholdLockNoSuccess
-        # Only while the job still starts: otherwise LeaseholdLockNotRun fires. Older builds do not report successes.
+        # Only while the job still starts: otherwise LeaseholdLockNotRun fires.
         # A run of unknown outcome satisfies the threshold. Nodes up to 0.6.0 report it as a success.
         expr: |
           time() - max by (cluster, namespace, lock) (

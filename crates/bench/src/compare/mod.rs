@@ -44,8 +44,8 @@ pub(super) enum Peer {
     DaprHttp,
     /// The same Leasehold nodes, through JSON holds over HTTP
     Hold,
-    /// The same Leasehold nodes, through the Redis protocol (legacy name, still used in reports: redis-door)
-    #[value(name = "leasehold-redis", alias = "redis-door")]
+    /// The same Leasehold nodes, through the Redis protocol
+    #[value(name = "leasehold-redis")]
     RedisDoor,
     /// Three writers that append to files and sync them: the disk's upper bound for one client
     Disk,
@@ -62,7 +62,7 @@ pub struct CompareArgs {
     #[arg(long, value_enum, default_value_t = CompareWorkload::Uncontended)]
     workload: CompareWorkload,
     /// Number of concurrent clients, each with one operation in flight
-    #[arg(long, alias = "callers", default_value_t = 256, value_name = "N", value_parser = positive_parser(CLIENTS_MAX))]
+    #[arg(long, default_value_t = 256, value_name = "N", value_parser = positive_parser(CLIENTS_MAX))]
     concurrency: usize,
     /// Connection counts to try; each system is measured with the count that performs best
     #[arg(long, value_delimiter = ',', default_value = "1,8,64", value_name = "N", value_parser = positive_parser(CONNECTIONS_MAX))]

@@ -46,7 +46,7 @@ impl LeaseholdApi {
                 ("dapr-http", "Dapr's lock and unlock over HTTP/1.1; one call in flight per connection")
             }
             Protocol::HttpHold => ("hold", "Hold and EndHold as JSON over HTTP/1.1; one call in flight per connection"),
-            Protocol::Redis => ("redis-door", "SET NX PX, compare-and-delete script via EVALSHA; pipelined"),
+            Protocol::Redis => ("leasehold-redis", "SET NX PX, compare-and-delete script via EVALSHA; pipelined"),
         };
         let version = env!("CARGO_PKG_VERSION").to_owned();
         SystemDescription { name, version, durability: "the same Leasehold nodes, through another API", operations }

@@ -49,15 +49,9 @@ struct DryRunJson<'a> {
     would_succeed: bool,
     /// The number of leases and sessions in the cluster that were created anonymously.
     anonymous_leases: u64,
-    /// Legacy alias for `anonymous_leases`.
-    #[serde(rename = "leases_of_nobody")]
-    legacy_anonymous_leases: u64,
     nodes: Vec<AnonymousUsageJson<'a>>,
     /// Nodes that did not respond.
     unreachable_nodes: &'a [u64],
-    /// Legacy alias for `unreachable_nodes`.
-    #[serde(rename = "not_asked")]
-    legacy_unreachable_nodes: &'a [u64],
 }
 
 #[derive(Debug, Serialize)]
@@ -143,10 +137,8 @@ impl AnonymousUsage {
             output::print_json(&DryRunJson {
                 would_succeed,
                 anonymous_leases: leases,
-                legacy_anonymous_leases: leases,
                 nodes,
                 unreachable_nodes: &self.unreachable_nodes,
-                legacy_unreachable_nodes: &self.unreachable_nodes,
             })?;
             return Ok(());
         }

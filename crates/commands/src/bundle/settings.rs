@@ -11,7 +11,7 @@ use toml::{Table, Value};
 const CONFIG_PATH_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLE_PREFIX: &str = "leasehold-";
 /// Settings whose values are copied. For all others, the bundle records only that they are set.
-const SAFE_SETTINGS: [&str; 34] = [
+const SAFE_SETTINGS: [&str; 33] = [
     "advertise",
     "bootstrap",
     "bootstrap-from",
@@ -36,7 +36,6 @@ const SAFE_SETTINGS: [&str; 34] = [
     "peer-listen",
     "peers",
     "plaintext",
-    "quiet",
     "redis.advertise",
     "redis.connections-max",
     "redis.del-without-owner-check",

@@ -99,8 +99,7 @@ impl AuditGuard {
         }
     }
 
-    /// Writes the audit line. `left_out` is the number of lines that the rate limit suppressed before it. The log field
-    /// `door` is a legacy alias for `api`.
+    /// Writes the audit line. `left_out` is the number of lines that the rate limit suppressed before it.
     fn write(&self, result: &str, why: Option<&str>, left_out: Option<u64>) {
         let (api, peer, caller) =
             (self.client.api.name(), self.client.address.map(display), self.principal_name.as_deref());
@@ -111,32 +110,32 @@ impl AuditGuard {
             AuditAction::ForceRelease(ForceRelease { namespace, name, token, reason }) => {
                 let (act, lock, token, reason) =
                     ("force_release", truncate_if_failed(name), token.0, truncate_if_failed(reason));
-                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, lock, token, reason, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, peer, caller, namespace, lock, token, reason, result, why, left_out);
             }
             AuditAction::OverrideOwner { call, grant: ForeignGrant { owner, namespace, lock, token } } => {
                 let (act, token) = ("override_owner", token.0);
-                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, call, owner, namespace, lock, token, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, peer, caller, call, owner, namespace, lock, token, result, why, left_out);
             }
             AuditAction::Init => {
-                info!(target: AUDIT_TARGET, act = "init_cluster", api, door = api, peer, caller, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "init_cluster", api, peer, caller, result, why, left_out);
             }
             AuditAction::ShortenGracePeriod { length_ms } => {
-                info!(target: AUDIT_TARGET, act = "shorten_grace_period", api, door = api, peer, caller, length_ms, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "shorten_grace_period", api, peer, caller, length_ms, result, why, left_out);
             }
             AuditAction::RaiseLevel(level) => {
-                info!(target: AUDIT_TARGET, act = "raise_level", api, door = api, peer, caller, level, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "raise_level", api, peer, caller, level, result, why, left_out);
             }
             AuditAction::RemoveNode(node) => {
-                info!(target: AUDIT_TARGET, act = "remove_node", api, door = api, peer, caller, node, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "remove_node", api, peer, caller, node, result, why, left_out);
             }
             AuditAction::TransferLeader(node) => {
-                info!(target: AUDIT_TARGET, act = "transfer_leader", api, door = api, peer, caller, node, result, why, left_out);
+                info!(target: AUDIT_TARGET, act = "transfer_leader", api, peer, caller, node, result, why, left_out);
             }
             AuditAction::SetLimits(ChangeLimits { namespace, changes }) => {
                 let value = |change: &LimitChange| change.value.map_or("default".to_owned(), |value| value.to_string());
                 let limits = changes.iter().map(|change| format!("{}={}", change.limit.name(), value(change)));
                 let (act, limits) = ("set_limits", truncate_if_failed(&limits.collect::<Vec<_>>().join(" ")));
-                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, limits, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, peer, caller, namespace, limits, result, why, left_out);
             }
             AuditAction::ChangeSetting(change) => {
                 let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = change;
@@ -144,7 +143,7 @@ impl AuditGuard {
                 match setting {
                     Setting::RedisDatabase { database, namespace } => {
                         let act = if is_set { "redis_map" } else { "redis_unmap" };
-                        info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, database, namespace, result, why, left_out);
+                        info!(target: AUDIT_TARGET, act, api, peer, caller, database, namespace, result, why, left_out);
                     }
                     Setting::Tracked(tracked) => {
                         let act = if is_set { "track" } else { "untrack" };
@@ -153,14 +152,14 @@ impl AuditGuard {
                         let [expect_every_ms, held_max_ms, wait_max_ms] =
                             [tracked.expect_every_ms, tracked.held_max_ms, tracked.wait_max_ms].map(NonZeroU64::new);
                         info!(
-                            target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, pattern, metrics,
+                            target: AUDIT_TARGET, act, api, peer, caller, namespace, pattern, metrics,
                             expect_every_ms, held_max_ms, wait_max_ms, result, why, left_out
                         );
                     }
                     Setting::RateLimit { principal: name, per_second } => {
                         let act = if is_set { "set_rate_limit" } else { "remove_rate_limit" };
                         let per_second = is_set.then_some(per_second);
-                        info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, name, per_second, result, why, left_out);
+                        info!(target: AUDIT_TARGET, act, api, peer, caller, name, per_second, result, why, left_out);
                     }
                     // No call can change these.
                     Setting::MetricsKey(_) | Setting::DaprAppIdRequired => {}
@@ -168,12 +167,12 @@ impl AuditGuard {
             }
             AuditAction::SetRedisMove(RedisMove { namespace, user, owner, is_closed, .. }, token_min) => {
                 let (act, user) = (if *is_closed { "redis_close" } else { "redis_open" }, truncate_if_failed(user));
-                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, namespace, user, side = ?owner, token_min, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, peer, caller, namespace, user, side = ?owner, token_min, result, why, left_out);
             }
             AuditAction::ChangeAccess(change) => {
                 let (act, name, rights) = access_change_fields(change);
                 let (name, rights) = (name.map(truncate_if_failed), rights.as_deref().map(truncate_if_failed));
-                info!(target: AUDIT_TARGET, act, api, door = api, peer, caller, name, rights, result, why, left_out);
+                info!(target: AUDIT_TARGET, act, api, peer, caller, name, rights, result, why, left_out);
             }
         }
     }
@@ -223,7 +222,7 @@ pub(crate) fn log_denial(caller: &ClientContext, call: &'static str, why: &CallE
     let caller = denial.and_then(|denial| denial.principal.as_deref());
     let namespace = denial.and_then(|denial| denial.namespace.as_deref());
     let lock = denial.and_then(|denial| denial.lock.as_deref()).map(truncate_text);
-    info!(target: AUDIT_TARGET, act = "refused", api, door = api, peer, caller, call, namespace, lock, result, why = %why, left_out);
+    info!(target: AUDIT_TARGET, act = "refused", api, peer, caller, call, namespace, lock, result, why = %why, left_out);
 }
 
 /// Returns `None` if the rate limit suppresses this line. Otherwise returns the number of lines suppressed before it,

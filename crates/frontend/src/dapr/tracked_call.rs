@@ -45,8 +45,8 @@ impl TrackedCall {
     }
 
     fn log_result(&self, result: &'static str, error: Option<&DaprError>) {
-        let (door, peer) = (self.client.identity.api.name(), self.client.identity.address.map(tracing::field::display));
-        debug!(door, call = self.name, peer, result, error = error.map(tracing::field::display), "call ended");
+        let (api, peer) = (self.client.identity.api.name(), self.client.identity.address.map(tracing::field::display));
+        debug!(api, call = self.name, peer, result, error = error.map(tracing::field::display), "call ended");
     }
 }
 

@@ -211,10 +211,7 @@ pub(crate) fn to_status(error: &CallError) -> Status {
         metadata.insert("revision_index".to_owned(), revision.index.to_string());
         metadata.insert("revision_ordinal".to_owned(), revision.ordinal.to_string());
     }
-    // `trouble` is a legacy alias for `cause`.
-    for key in ["cause", "trouble"] {
-        metadata.extend(no_leader_cause(error).map(|cause| (key.to_owned(), cause.to_owned())));
-    }
+    metadata.extend(no_leader_cause(error).map(|cause| ("cause".to_owned(), cause.to_owned())));
     details.set_error_info(reason, ERROR_DOMAIN, metadata);
     if code == Code::InvalidArgument {
         details.add_bad_request_violation(field, message.clone());
@@ -254,7 +251,7 @@ mod tests {
         assert_eq!(status.code(), Code::Unavailable);
         let info = status.get_details_error_info().unwrap();
         assert_eq!((info.reason.as_str(), info.domain.as_str()), ("NO_LEADER", "leasehold"));
-        assert_eq!(info.metadata["trouble"], "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
+        assert_eq!(info.metadata["cause"], "no majority: 1 of 3 nodes is reachable (unreachable: 2, 3)");
         assert_eq!(status.get_details_retry_info().unwrap().retry_delay, Some(Duration::from_millis(250)));
         let stream_error = to_stream_error(&error);
         assert_eq!(

@@ -38,7 +38,7 @@ const LATENCY_BUCKETS: [f64; 12] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.025, 0.
 
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 
-/// The API on which a call arrived. Reported in the `api` label and its legacy alias `door`.
+/// The API on which a call arrived. Reported in the `api` label.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Api {
     /// A native gRPC call other than `Connect`.
@@ -185,14 +185,14 @@ impl CallMetrics {
         }
         CALL_METRICS.write().entry((api, call)).or_insert_with(|| {
             let ok_count = calls_counter(api, call, "ok");
-            let latency = histogram!(CALL_SECONDS, "door" => api.name(), "call" => call, "api" => api.name());
+            let latency = histogram!(CALL_SECONDS, "call" => call, "api" => api.name());
             Box::leak(Box::new(Self { ok_count, latency }))
         })
     }
 }
 
 fn calls_counter(api: Api, call: &'static str, result: &'static str) -> Counter {
-    counter!(CALLS_TOTAL, "door" => api.name(), "call" => call, "result" => result, "api" => api.name())
+    counter!(CALLS_TOTAL, "call" => call, "result" => result, "api" => api.name())
 }
 
 /// Counts a completed call, and records its duration.
@@ -215,7 +215,7 @@ pub(crate) struct ConnectionGaugeGuard(Gauge);
 
 impl ConnectionGauge {
     pub(crate) fn for_api(api: Api) -> Self {
-        Self(gauge!(OPEN_CONNECTIONS, "door" => api.name(), "api" => api.name()))
+        Self(gauge!(OPEN_CONNECTIONS, "api" => api.name()))
     }
 
     pub(crate) fn track(&self) -> ConnectionGaugeGuard {
@@ -241,5 +241,5 @@ pub(crate) fn record_redis_rejection(kind: &'static str) {
 
 /// Counts an unsafe Redis operation that a policy setting allowed.
 pub(crate) fn record_redis_unsafe_operation(operation: &'static str) {
-    counter!(REDIS_UNCHECKED_TOTAL, "what" => operation, "operation" => operation).increment(1);
+    counter!(REDIS_UNCHECKED_TOTAL, "operation" => operation).increment(1);
 }

@@ -54,7 +54,6 @@ pub(crate) fn render_tls_metrics(security: Option<&TlsPolicy>, is_exposed: bool)
     output.counter_by_api("leasehold_plaintext_connections_total", help, counts);
     let help = "1 if other machines can connect without TLS and the settings do not explicitly allow it";
     output.gauge("leasehold_plaintext_exposed", help, u8::from(is_exposed));
-    output.gauge("leasehold_open_in_plaintext", "Legacy alias for leasehold_plaintext_exposed", u8::from(is_exposed));
     let expires_in = security.and_then(|security| security.tls.expires_in()).map(|expires_in| expires_in.as_secs());
     output.write_metric(
         "leasehold_certificate_expires_seconds",
@@ -69,10 +68,8 @@ pub(crate) fn render_tls_metrics(security: Option<&TlsPolicy>, is_exposed: bool)
 /// already does.
 pub(crate) fn render_access_metrics() -> String {
     let mut output = MetricsText::default();
-    let (anonymous, help) = (ANONYMOUS_CALLS.counts().collect::<Vec<_>>(), "Calls without a token or password, by API");
-    output.counter_by_api("leasehold_anonymous_calls_total", help, anonymous.clone());
-    let help = "Legacy alias for leasehold_anonymous_calls_total";
-    output.counter_by_api("leasehold_unnamed_calls_total", help, anonymous);
+    let help = "Calls without a token or password, by API";
+    output.counter_by_api("leasehold_anonymous_calls_total", help, ANONYMOUS_CALLS.counts());
     let help = "Calls rejected for insufficient permissions, by API";
     output.counter_by_api("leasehold_denied_total", help, DENIED_CALLS.counts());
     output.0
@@ -82,7 +79,6 @@ impl MetricsText {
     fn write_all(&mut self, node: &NodeMetrics, ready: bool, names: &NameFilter<'_>) {
         self.gauge("leasehold_ready", "1 if this node is ready to serve calls", u8::from(ready));
         self.gauge("leasehold_is_leader", "1 if this node is the leader", u8::from(node.is_leader));
-        self.gauge("leasehold_leads", "Legacy alias for leasehold_is_leader", u8::from(node.is_leader));
         let help = "1 if this node is the leader or in contact with one";
         self.gauge("leasehold_has_leader", help, u8::from(node.has_leader));
         self.gauge("leasehold_term", "Current Raft term; each election starts a new one", node.term);
@@ -156,7 +152,6 @@ impl MetricsText {
         self.gauge("leasehold_leases", "Leases, including those of sessions", sizes.leases);
         self.gauge("leasehold_sessions", "Open sessions", sizes.sessions);
         self.gauge("leasehold_waiters", "Requests waiting for locks", sizes.waits);
-        self.gauge("leasehold_waits", "Legacy alias for leasehold_waiters", sizes.waits);
         let ended = "leasehold_leases_ended_total";
         self.write_header(ended, "counter", "Leases that ended while this node was the leader, by reason");
         for (reason, count) in node.apply_stats.leases_ended() {

@@ -18,7 +18,7 @@ impl MetricsText {
         self.write_metric(name, "counter", help, Some(value));
     }
 
-    /// Writes a counter with one sample per API. The `door` label is a legacy alias for `api`.
+    /// Writes a counter with one sample per API.
     pub(super) fn counter_by_api(
         &mut self,
         name: &str,
@@ -27,7 +27,7 @@ impl MetricsText {
     ) {
         self.write_header(name, "counter", help);
         for (api, count) in counts {
-            self.write_sample(name, &format!(r#"{{door="{api}",api="{api}"}}"#), count);
+            self.write_sample(name, &format!(r#"{{api="{api}"}}"#), count);
         }
     }
 

@@ -75,14 +75,13 @@ pub(super) fn audit_waiver(waiver: PolicyWaiver, context: &CommandContext<'_>, l
         target: AUDIT_TARGET,
         act = "skip_check",
         api = Api::Redis.name(),
-        door = Api::Redis.name(),
         namespace = %context.account.namespace,
         lock,
         token,
         owner,
         peer = %context.peer,
         user = %context.account.user,
-        what = waiver.0,
+        operation = waiver.0,
         "allowed by policy"
     );
 }

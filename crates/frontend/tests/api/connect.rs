@@ -119,7 +119,7 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
     for i in 1..=100 {
         assert!(matches!(stream.next_response(i).await, Body::Acquire(_)));
     }
-    let lists = r#"{door="connect",call="list","#;
+    let lists = r#"{call="list",result="ok",api="connect"}"#;
     let before = count_calls(&server, lists).await;
     // Each response is about 50 KB, and the connection buffers only a few MB.
     stream.send((1..=READ_COUNT).map(|i| (i, OperationKind::List(v1::ListRequest::default()))).collect()).await;

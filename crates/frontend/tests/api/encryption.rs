@@ -138,8 +138,8 @@ async fn every_api_accepts_tls_and_rejects_plaintext() {
     assert_eq!(http_get(server.http_addr, "/livez").await.status, 200);
     let metrics = http_get(server.http_addr, "/metrics").await.body;
     for series in [
-        r#"leasehold_plaintext_connections_total{door="redis",api="redis"} 1"#,
-        r#"leasehold_plaintext_connections_total{door="grpc",api="grpc"} "#,
+        r#"leasehold_plaintext_connections_total{api="redis"} 1"#,
+        r#"leasehold_plaintext_connections_total{api="grpc"} "#,
         "leasehold_certificate_expires_seconds 63072000",
     ] {
         assert!(metrics.contains(series), "{series} in {metrics}");

@@ -29,10 +29,10 @@ async fn metrics_count_calls_by_api_and_result() {
     let HttpResponse { head, body: text, .. } = http_get(server.http_addr, "/metrics").await;
     assert!(head.contains("content-type: text/plain; version=0.0.4"), "{head}");
     for line in [
-        r#"leasehold_calls_total{door="grpc",call="acquire",result="ok",api="grpc"}"#,
-        r#"leasehold_calls_total{door="grpc",call="acquire",result="held",api="grpc"}"#,
-        r#"leasehold_calls_total{door="grpc",call="get",result="INVALID_FIELD",api="grpc"}"#,
-        r#"leasehold_call_seconds_bucket{door="grpc",call="acquire",api="grpc",le="0.001"}"#,
+        r#"leasehold_calls_total{call="acquire",result="ok",api="grpc"}"#,
+        r#"leasehold_calls_total{call="acquire",result="held",api="grpc"}"#,
+        r#"leasehold_calls_total{call="get",result="INVALID_FIELD",api="grpc"}"#,
+        r#"leasehold_call_seconds_bucket{call="acquire",api="grpc",le="0.001"}"#,
     ] {
         assert!(text.contains(line), "no {line} in {text}");
     }
@@ -85,8 +85,8 @@ async fn metrics_report_cluster_and_lock_state() {
         "leasehold_disk_bytes",
         "leasehold_disk_free_bytes",
         "leasehold_memory_bytes",
-        r#"leasehold_connections{door="grpc",api="grpc"}"#,
-        r#"leasehold_connections{door="http",api="http"}"#,
+        r#"leasehold_connections{api="grpc"}"#,
+        r#"leasehold_connections{api="http"}"#,
     ] {
         assert!(sample_value(&text, series).is_some_and(|value| value > 0.0), "{series} in {text}");
     }
@@ -107,26 +107,6 @@ async fn metrics_report_cluster_and_lock_state() {
     assert_eq!(sample_value(&text, r#"leasehold_leases_ended_total{reason="released"}"#), Some(1.0), "{text}");
     assert_eq!(sample_value(&text, r#"leasehold_lock_wait_seconds_bucket{le="+Inf"}"#), Some(1.0), "{text}");
     assert_eq!(sample_value(&text, "leasehold_longest_wait_seconds"), Some(0.0), "{text}");
-}
-
-#[tokio::test]
-async fn legacy_metric_names_and_labels_match_the_current_ones() {
-    let server = Server::start().await;
-    server.hold_lock("legacy").await;
-    let text = http_get(server.http_addr, "/metrics").await.body;
-    let samples = |name: &str| text.lines().filter_map(|line| line.strip_prefix(name)).collect::<Vec<_>>();
-    for (current, legacy) in [
-        ("leasehold_is_leader", "leasehold_leads"),
-        ("leasehold_anonymous_calls_total", "leasehold_unnamed_calls_total"),
-        ("leasehold_plaintext_exposed", "leasehold_open_in_plaintext"),
-    ] {
-        assert!(!samples(current).is_empty(), "no {current} in {text}");
-        assert_eq!(samples(current), samples(legacy), "{current} and {legacy}");
-    }
-    for line in text.lines() {
-        let label = |start: &str| line.split(start).nth(1).and_then(|rest| rest.split('"').next());
-        assert_eq!(label("api=\""), label("door=\""), "{line}");
-    }
 }
 
 /// A restart replays the log, which must not count its entries again.

@@ -18,7 +18,7 @@ fn with_deadline<T>(message: T, timeout: Duration) -> Request<T> {
 fn assert_no_leader<T: std::fmt::Debug>(result: Result<T, Status>) {
     let status = result.unwrap_err();
     assert!(status.get_details_retry_info().is_some(), "should have retry info: {status:?}");
-    let cause = &status.get_details_error_info().unwrap().metadata["trouble"];
+    let cause = &status.get_details_error_info().unwrap().metadata["cause"];
     assert_eq!(&status.get_details_error_info().unwrap().metadata["cause"], cause);
     assert!(cause.contains("unreachable: node 2 at 127.0.0.1:1"), "should name the down node: {cause}");
     assert!(status.message().contains(cause), "{status:?}");

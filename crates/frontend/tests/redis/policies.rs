@@ -55,9 +55,9 @@ async fn allowed_unsafe_commands_are_executed_counted_and_audited() {
     for (line, what) in
         audit_lines.iter().zip(["set_without_ttl", "expire_without_owner_check", "del_without_owner_check"])
     {
-        assert!(line.contains("WARN") && line.contains(&format!("what=\"{what}\"")), "{line}");
+        assert!(line.contains("WARN") && line.contains(&format!("operation=\"{what}\"")), "{line}");
         for field in [
-            "door=\"redis\"".to_owned(),
+            "api=\"redis\"".to_owned(),
             "namespace=ns".to_owned(),
             "owner=\"me\"".to_owned(),
             "user=ann".to_owned(),
@@ -68,7 +68,7 @@ async fn allowed_unsafe_commands_are_executed_counted_and_audited() {
         }
     }
     let metrics = http_get(server.http_addr, "/metrics").await.body;
-    let labels = r#"{what="del_without_owner_check",operation="del_without_owner_check"}"#;
+    let labels = r#"{operation="del_without_owner_check"}"#;
     assert!(metrics.contains(&format!("leasehold_redis_unchecked_total{labels}")), "{metrics}");
 }
 
@@ -121,7 +121,7 @@ async fn persist_sets_ttl_from_policy() {
     assert_eq!(client.call("PERSIST persisted").await, Value::Integer(1));
     assert!((80_000_000..=86_400_000).contains(&client.call("PTTL persisted").await.expect_integer()));
     let audit_lines = log.audit_lines("persisted");
-    assert!(audit_lines.len() == 1 && audit_lines[0].contains("what=\"set_without_ttl\""), "{audit_lines:?}");
+    assert!(audit_lines.len() == 1 && audit_lines[0].contains("operation=\"set_without_ttl\""), "{audit_lines:?}");
 
     let server = start(SetWithoutTtl::Cap(Duration::from_secs(900))).await;
     let mut client = RespClient::connect_to(&server).await;

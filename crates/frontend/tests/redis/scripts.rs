@@ -89,7 +89,7 @@ async fn unsupported_script_is_rejected_without_side_effects() {
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
     let metrics = http_get(server.http_addr, "/metrics").await.body;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"not_understood\"}"), "{metrics}");
-    let series = r#"leasehold_calls_total{door="redis",call="script",result="refused",api="redis"}"#;
+    let series = r#"leasehold_calls_total{call="script",result="refused",api="redis"}"#;
     assert!(metrics.contains(series), "{metrics}");
 }
 

@@ -135,7 +135,7 @@ async fn rejected_command_aborts_transaction() {
     assert_eq!(client.call("RESET").await, Value::Status("RESET".into()));
     assert_eq!(client.call("SET k me NX PX 60000").await, ok());
     let metrics = http_get(server.http_addr, "/metrics").await.body;
-    let series = r#"leasehold_calls_total{door="redis",call="exec",result="refused",api="redis"}"#;
+    let series = r#"leasehold_calls_total{call="exec",result="refused",api="redis"}"#;
     assert!(metrics.contains(series), "{metrics}");
 }
 

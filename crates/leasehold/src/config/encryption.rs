@@ -47,12 +47,10 @@ pub(crate) struct EncryptionArgs {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 pub(super) enum PlaintextPolicy {
     /// Accept both plaintext and TLS connections
-    #[serde(rename = "allow", alias = "taken")]
-    #[value(name = "allow", alias = "taken")]
+    #[serde(rename = "allow")]
     Allow,
     /// Reject plaintext connections with an error; /livez, /readyz, /metrics and /version still respond
-    #[serde(rename = "deny", alias = "refused")]
-    #[value(name = "deny", alias = "refused")]
+    #[serde(rename = "deny")]
     Deny,
 }
 

@@ -12,7 +12,7 @@ pub(super) struct RemovedRestoreArgs {
     bootstrap_from: Option<PathBuf>,
     #[arg(long, hide = true, env = "LEASEHOLD_RESTORE")]
     restore: Option<PathBuf>,
-    #[arg(long, hide = true, alias = "quiet", env = "LEASEHOLD_GRACE_PERIOD")]
+    #[arg(long, hide = true, env = "LEASEHOLD_GRACE_PERIOD")]
     grace_period: Option<String>,
     #[arg(long, hide = true, env = "LEASEHOLD_HOLDERS_STOPPED", num_args = 0..=1, require_equals = true,
           default_missing_value = "true", value_parser = BoolishValueParser::new())]

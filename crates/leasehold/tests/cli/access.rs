@@ -163,9 +163,7 @@ fn anonymous_client_shows_in_dry_run_and_keeps_locks_after_require_on() {
     assert_eq!(dry_run.code, 0, "{dry_run:?}");
     let report = dry_run.json();
     assert_eq!((report["possible"].as_bool(), report["anonymous_leases"].as_u64()), (Some(true), Some(1)), "{report}");
-    for (current, legacy) in [("anonymous_leases", "leases_of_nobody"), ("unreachable_nodes", "not_asked")] {
-        assert!(!report[current].is_null() && report[current] == report[legacy], "{report}");
-    }
+    assert_eq!(report["unreachable_nodes"].as_array().map(Vec::len), Some(0), "{report}");
     assert!(report["nodes"][0]["calls"]["connect"].as_u64() >= Some(1), "{report}");
     let summary = fixture.cluster.run(["access", "require", "on", "--dry-run"]);
     assert!(summary.stderr.contains("would have been rejected; nothing was changed"), "{summary:?}");

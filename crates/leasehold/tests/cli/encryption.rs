@@ -33,7 +33,7 @@ fn enabling_tls_and_rotating_secret_on_live_cluster_keeps_locks() {
 
     cluster.secret_file = Some(path.clone());
     for id in 1..=3 {
-        cluster.restart_node(id, &["--secret-file", &path, "--plaintext", "refused"]);
+        cluster.restart_node(id, &["--secret-file", &path, "--plaintext", "deny"]);
         assert_lock_held(&cluster);
     }
     let status_text = cluster.run(["cluster", "status"]).stderr;
@@ -49,7 +49,7 @@ fn enabling_tls_and_rotating_secret_on_live_cluster_keeps_locks() {
     let [old_line, new_line] = [&path, &new].map(|path| std::fs::read_to_string(path).unwrap());
     for (id, file) in (1..).zip(&files) {
         std::fs::write(file, &old_line).unwrap();
-        cluster.restart_node(id, &["--secret-file", file, "--plaintext", "refused"]);
+        cluster.restart_node(id, &["--secret-file", file, "--plaintext", "deny"]);
     }
     let both = cluster.dir.path().join("both").display().to_string();
     std::fs::write(&both, old_line.clone() + &new_line).unwrap();
@@ -175,7 +175,7 @@ fn serve_check_reports_invalid_tls_settings() {
     for (flags, expected) in [
         (&["--secret-file", other][..], "is not a cluster secret"),
         (&["--secret-file", "/no/such"], "cannot be read"),
-        (&["--plaintext", "refused"], "requires TLS: set --secret-file"),
+        (&["--plaintext", "deny"], "requires TLS: set --secret-file"),
         (&["--tls-cert", other], "missing: tls-key and tls-ca"),
         (&["--tls-cert", other, "--tls-key", other, "--tls-ca", other], "contains no PEM certificate"),
     ] {

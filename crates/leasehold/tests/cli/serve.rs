@@ -275,7 +275,7 @@ fn audit_lines_are_json_even_with_text_log_format() {
         (&"a".into(), &"it hangs".into(), &"done".into())
     );
     assert!(forced["peer"].as_str().unwrap().starts_with("127.0.0.1:"), "{forced}");
-    assert!(forced["api"] == "connect" && forced["door"] == "connect", "{forced}");
+    assert!(forced["api"] == "connect", "{forced}");
     let rejected = audit_line("raise_level");
     assert_eq!((&rejected["level"], &rejected["target"]), (&99.into(), &"audit".into()));
     assert!(rejected["why"].as_str().unwrap().contains("not supported"), "{rejected}");

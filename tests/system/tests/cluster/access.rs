@@ -54,7 +54,7 @@ async fn lagging_node_rejects_revoked_principal() -> Result<()> {
     let file = file.to_str().context("non-UTF-8 path")?;
     let mut cluster = Cluster::new_unstarted(&ClusterOptions::default())?;
     for id in cluster.ids() {
-        cluster.node_mut(id).set_extra_args(&["--secret-file", file, "--plaintext", "taken"]);
+        cluster.node_mut(id).set_extra_args(&["--secret-file", file, "--plaintext", "allow"]);
         cluster.node_mut(id).start()?;
     }
     let leader = cluster.wait_for_leader().await?;
@@ -150,7 +150,7 @@ async fn tokens_stay_required_across_failover_and_plaintext_restart() -> Result<
     // Restart the node with plaintext allowed. This must apply only to clients, not to peers, which can write to the
     // log.
     let file = secret.to_str().context("non-UTF-8 path")?;
-    cluster.node_mut(leader).set_extra_args(&["--secret-file", file, "--plaintext", "taken"]);
+    cluster.node_mut(leader).set_extra_args(&["--secret-file", file, "--plaintext", "allow"]);
     cluster.node_mut(leader).start()?;
     cluster.wait_until_all_applied().await?;
     let node = cluster.node(leader);

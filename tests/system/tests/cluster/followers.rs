@@ -128,7 +128,7 @@ async fn abandoned_redis_unlock_does_not_release_next_grant() -> Result<()> {
 /// because the node may notice a disconnect before it starts on that connection's request.
 async fn check_connections_closed(node: &Node) -> Option<()> {
     let metrics = node.http_get("/metrics").await.ok()?;
-    metrics.lines().any(|line| line == r#"leasehold_connections{door="http",api="http"} 1"#).then_some(())
+    metrics.lines().any(|line| line == r#"leasehold_connections{api="http"} 1"#).then_some(())
 }
 
 /// Like `abandoned_redis_unlock_does_not_release_next_grant`, but through the Dapr API.

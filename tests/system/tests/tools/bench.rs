@@ -212,7 +212,7 @@ fn compare_measures_unary_calls_against_no_op_grpc_server() {
 #[test]
 fn compare_measures_other_apis_and_disk_against_native_stream() {
     let _alone = MACHINE.blocking_write();
-    run_and_check_comparison(&["dapr-grpc", "dapr-http", "hold", "redis-door", "disk"], "--connections 2");
+    run_and_check_comparison(&["dapr-grpc", "dapr-http", "hold", "leasehold-redis", "disk"], "--connections 2");
 }
 
 #[test]

@@ -29,11 +29,12 @@ impl Node {
         self.http_get("/readyz").await.is_ok_and(|response| response.starts_with("HTTP/1.0 200"))
     }
 
-    /// Returns how many `call` requests the node has completed on `api` (the `door` label), with any result.
+    /// Returns how many `call` requests the node has completed on `api`, with any result.
     pub async fn call_count(&self, api: &str, call: &str) -> Result<u64> {
         let page = self.http_get("/metrics").await?;
-        let series = format!("leasehold_calls_total{{door=\"{api}\",call=\"{call}\",");
+        let series = format!("leasehold_calls_total{{call=\"{call}\",");
         let values = page.lines().filter_map(|line| line.strip_prefix(&series)?.split_once("} "));
-        values.map(|(_, value)| Ok(value.parse::<u64>()?)).sum()
+        let api = format!("api=\"{api}\"");
+        values.filter(|(labels, _)| labels.ends_with(&api)).map(|(_, value)| Ok(value.parse::<u64>()?)).sum()
     }
 }

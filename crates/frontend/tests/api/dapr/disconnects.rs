@@ -9,7 +9,7 @@ use crate::server::{Server, connect, http_get, with_timeout};
 
 /// Returns whether the metrics report an abandoned try-lock on this API.
 async fn is_counted_as_abandoned(server: &Server, api: &str) -> bool {
-    let line = format!(r#"leasehold_calls_total{{door="{api}",call="try_lock",result="given_up",api="{api}"}}"#);
+    let line = format!(r#"leasehold_calls_total{{call="try_lock",result="given_up",api="{api}"}}"#);
     http_get(server.http_addr, "/metrics").await.body.contains(&line)
 }
 

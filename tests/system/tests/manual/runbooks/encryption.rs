@@ -66,7 +66,7 @@ pub(crate) async fn convert_to_tls(deployment: &mut Deployment, runbook: &mut Ru
     for id in deployment.running_ids() {
         let metrics = deployment.run_in_shell(id, &format!("curl -fsS http://10.0.0.{id}:7402/metrics")).await?;
         for api in ["grpc", "peers"] {
-            let unused = format!("leasehold_plaintext_connections_total{{door=\"{api}\",api=\"{api}\"}} 0");
+            let unused = format!("leasehold_plaintext_connections_total{{api=\"{api}\"}} 0");
             ensure!(metrics.contains(&unused), "node {id} lacks {unused}");
         }
     }
