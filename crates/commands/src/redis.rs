@@ -4,7 +4,7 @@ use clap::builder::NonEmptyStringValueParser;
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::output;
 use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
-use leasehold_redis_copy::{self as copy, CopyArgs, FinishArgs, MoveArgs, MoveCommand, OpenArgs, Side};
+use leasehold_redis_copy::{self as copy, FinishArgs, MoveArgs, MoveCommand, OpenArgs};
 use serde::Serialize;
 
 use super::{SettingArgs, diagnose, print_result};
@@ -44,10 +44,6 @@ pub enum RedisCommand {
     Finish(FinishArgs),
     /// Open a closed namespace to Redis clients, without checking or closing any Redis
     Open(OpenArgs),
-    /// Only copy live locks from a Redis to the cluster, after you have disconnected its lock clients
-    Import(Box<CopyArgs>),
-    /// Only copy live locks from the cluster to a Redis, after you have disconnected their clients
-    Export(Box<CopyArgs>),
 }
 
 #[derive(Debug, Serialize)]
@@ -77,8 +73,6 @@ pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
         RedisCommand::Move(args) => return copy::run(MoveCommand::Move(&args)).await,
         RedisCommand::Finish(args) => return copy::run(MoveCommand::Finish(&args)).await,
         RedisCommand::Open(args) => return copy::run(MoveCommand::Open(&args)).await,
-        RedisCommand::Import(args) => return copy::run(MoveCommand::Copy(Side::Cluster, &args)).await,
-        RedisCommand::Export(args) => return copy::run(MoveCommand::Copy(Side::Redis, &args)).await,
         RedisCommand::Map { database, namespace, common } => {
             (SettingChange::Set(setting(database, namespace)), HEADER, common)
         }

@@ -55,7 +55,7 @@ enum TlsVerify {
 }
 
 #[derive(Debug, clap::Args)]
-pub struct CopyArgs {
+pub(super) struct CopyArgs {
     /// Keys of the locks, as Redis glob patterns such as 'lock:*'
     #[arg(required = true, value_name = "PATTERN", value_parser = NonEmptyStringValueParser::new())]
     patterns: Vec<String>,
@@ -84,7 +84,7 @@ pub struct CopyArgs {
     /// File with the application's password or access token for --cluster
     #[arg(long, value_name = "FILE")]
     cluster_password_file: Option<PathBuf>,
-    /// Redis user of the lock connections; without it, an import or export allows no client on Redis
+    /// Redis user of the lock connections, which a move disables to close Redis
     #[arg(long, value_name = "NAME")]
     pub(super) lock_user: Option<String>,
     /// File with the key of every fencing counter, one per line, including those of free locks

@@ -51,7 +51,7 @@ impl ClusterSide {
     /// Returns a token that is above all earlier ones, and below all later ones.
     ///
     /// The probe lock is acquired through `port` and read through the native API, which proves that both lead to the
-    /// same cluster and namespace. Otherwise an export would find no locks, and succeed.
+    /// same cluster and namespace. Otherwise a move to Redis would find no locks, and succeed.
     pub(super) async fn probe(&mut self, port: &Server) -> Result<u64, Failure> {
         let namespace = &self.options().namespace;
         let problem = format!(

@@ -10,7 +10,7 @@ use super::args::CopyArgs;
 use super::cluster_side::ClusterSide;
 use super::lock_user::{LockUser, LoginCheck, RedisClient};
 use super::plan::{Plan, Planner, Problem};
-use super::record::{Record, WHAT_A_RECORD_ADDS};
+use super::record::Record;
 use super::redis_group::MANUAL_CUT_ADVICE;
 use super::selection::{self, Selection};
 use super::server::{Connection, Server};
@@ -21,18 +21,9 @@ use super::{Side, node_clients, redis_side, rejected, with_advice};
 /// How long a source must stay unchanged if nothing else shows that it is closed to all its clients.
 pub(super) const QUIET_MIN: std::time::Duration = std::time::Duration::from_millis(300);
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Procedure {
-    /// `import` and `export`.
-    Manual,
-    /// `prepare` and `move`.
-    Prepared,
-}
-
 pub(super) struct Copier<'a> {
     pub(super) args: &'a CopyArgs,
     pub(super) to: Side,
-    pub(super) procedure: Procedure,
     pub(super) clock: Clock,
     pub(super) selection: Selection,
     pub(super) redis: Connection,
@@ -43,37 +34,29 @@ pub(super) struct Copier<'a> {
     /// The user that the nodes know the application as.
     pub(super) node_user: String,
     cluster: ClusterSide,
-    /// `None` if this command cannot keep a record.
-    pub(super) record: Option<Record>,
+    pub(super) record: Record,
     /// See [`ClusterSide::probe`].
     pub(super) token: u64,
     argument_problems: Vec<Problem>,
 }
 
 impl<'a> Copier<'a> {
-    pub(super) async fn connect(
-        args: &'a CopyArgs,
-        mut redis: Server,
-        to: Side,
-        procedure: Procedure,
-    ) -> Result<Self, Failure> {
+    pub(super) async fn connect(args: &'a CopyArgs, mut redis: Server, to: Side) -> Result<Self, Failure> {
         let (mut selection, node) = (args.selection()?, args.cluster_server()?);
-        let controls_redis = procedure == Procedure::Prepared && !args.cut_manually && !args.dry_run;
+        let controls_redis = !args.cut_manually && !args.dry_run;
         redis.client_name = controls_redis.then(|| COPY_CLIENT_NAME.to_owned());
         let mut redis = redis_side::connect(&redis).await.map_err(advise_manual_cut)?;
-        let (lock_user, redis_clients) = inspect_redis(&mut redis, args, procedure).await?;
+        let (lock_user, redis_clients) = inspect_redis(&mut redis, args).await?;
         let mut node = node_clients::connect(&node).await?;
         let cluster = ClusterSide::connect(&args.client).await.map_err(|failure| match failure.exit {
             Exit::Rejected => with_advice(failure, "besides the password for --cluster, the command needs its own credential: set --secret-file or --token-file"),
             _ => failure,
         })?;
-        let (mut record, mut node_user) = (None, String::new());
-        if let Some(records) = Record::load_all(cluster.options()).await? {
-            node_user = node_clients::own_user(&mut node).await?;
-            // The record of the whole namespace is listed first.
-            let applicable = records.into_iter().rfind(|record| record.user.is_empty() || record.user == node_user);
-            record = Some(applicable.unwrap_or_default());
-        }
+        let records = Record::load_all(cluster.options()).await?;
+        let node_user = node_clients::own_user(&mut node).await?;
+        // The record of the whole namespace is listed first.
+        let applicable = records.into_iter().rfind(|record| record.user.is_empty() || record.user == node_user);
+        let record = applicable.unwrap_or_default();
 
         let mut argument_problems = Vec::new();
         if !args.allow_other_login {
@@ -83,12 +66,11 @@ impl<'a> Copier<'a> {
                 lock_user: args.lock_user.as_deref(),
                 rules: lock_user.as_ref(),
                 clients: &redis_clients,
-                allows_anonymous: procedure == Procedure::Manual,
             };
             argument_problems = check.problems();
         }
         for pattern in lock_user.iter().flat_map(|user| &user.key_patterns).filter(|_| !args.allow_unmatched) {
-            if procedure == Procedure::Prepared && !selection.covers(pattern) {
+            if !selection.covers(pattern) {
                 let reason = "can be locked by the lock user, but is outside the patterns: add it to them, limit the \
                               user's keys, or add --allow-unmatched if no lock is there";
                 argument_problems.push(Problem::new(pattern.as_bytes(), reason));
@@ -96,20 +78,12 @@ impl<'a> Copier<'a> {
                 selection.watched.push(pattern.clone());
             }
         }
-        if procedure == Procedure::Prepared {
-            selection.usable = lock_user.as_ref().map(|user| user.key_patterns.clone());
-            selection.reports_unusable = to == Side::Cluster && !args.allow_unmatched;
-            if let Some(usable) = selection.usable.as_ref().filter(|_| selection.patterns.iter().any(|it| it == "*")) {
-                print_notice(&sanitize(&format!(
-                    "the pattern * covers only the lock user's keys: {}",
-                    usable.join(" ")
-                )));
-            }
+        selection.usable = lock_user.as_ref().map(|user| user.key_patterns.clone());
+        selection.reports_unusable = to == Side::Cluster && !args.allow_unmatched;
+        if let Some(usable) = selection.usable.as_ref().filter(|_| selection.patterns.iter().any(|it| it == "*")) {
+            print_notice(&sanitize(&format!("the pattern * covers only the lock user's keys: {}", usable.join(" "))));
         }
-        let earlier_counters = record
-            .iter()
-            .flat_map(|record: &Record| &record.details.counters)
-            .filter(|_| to == Side::Redis && !args.allow_unmatched);
+        let earlier_counters = record.details.counters.iter().filter(|_| to == Side::Redis && !args.allow_unmatched);
         for key in earlier_counters.filter(|key| !selection.counters.contains(key.as_bytes())) {
             let reason =
                 "was a counter of the last move: add it to --counters, or add --allow-unmatched if it is unused";
@@ -119,7 +93,6 @@ impl<'a> Copier<'a> {
         Ok(Self {
             args,
             to,
-            procedure,
             clock,
             selection,
             redis,
@@ -136,7 +109,7 @@ impl<'a> Copier<'a> {
 
     /// Returns the node's Redis port, for connections that can use a closed namespace.
     fn port(&self) -> Server {
-        let version = self.record.as_ref().map(|record| record.version).filter(|version| *version != 0);
+        let version = Some(self.record.version).filter(|version| *version != 0);
         Server { client_name: version.map(|it| format!("{COPY_CLIENT_NAME}:{it}")), ..self.node.server.clone() }
     }
 
@@ -153,31 +126,23 @@ impl<'a> Copier<'a> {
         Ok(())
     }
 
-    /// Records the owner, and whether the cluster is closed. Does nothing if this command keeps no record.
+    /// Records the owner, and whether the cluster is closed.
     pub(super) async fn store(&mut self, owner: Side, is_closed: bool) -> Result<(), Failure> {
         self.store_and_raise((owner, is_closed), 0).await
     }
 
     async fn store_and_raise(&mut self, state: (Side, bool), token_min: u64) -> Result<(), Failure> {
-        let (Some(record), options) = (&mut self.record, self.cluster.options()) else { return Ok(()) };
-        match record.store(options, state, token_min).await {
+        let options = self.cluster.options();
+        match self.record.store(options, state, token_min).await {
             Ok(()) => Ok(()),
             Err(leasehold_client::Error::InvalidArgument { message, .. }) => Err(rejected(message)),
-            // A copy of 0.3.0 needed no admin, so one without a record still needs none.
-            Err(leasehold_client::Error::Refused { message, .. })
-                if self.procedure == Procedure::Manual && record.version == 0 =>
-            {
-                print_notice(&format!("{message}\nthe secret or an admin's token would add {WHAT_A_RECORD_ADDS}"));
-                self.record = None;
-                Ok(())
-            }
             Err(error) => Err(diagnose_error(options, error).await),
         }
     }
 
-    /// Raises the cluster's tokens above the counters, which continued from them after an export.
+    /// Raises the cluster's tokens above the counters, which continued from them after a move to Redis.
     pub(super) async fn raise_tokens(&mut self, source: &Snapshot) -> Result<(), Failure> {
-        let state = self.record.as_ref().and_then(|record| Some((record.owner?, record.is_closed)));
+        let state = self.record.owner.map(|owner| (owner, self.record.is_closed));
         if let Some(state) = state.filter(|_| source.highest_counter() > self.token) {
             self.store_and_raise(state, source.highest_counter()).await?;
             self.probe().await?;
@@ -187,9 +152,7 @@ impl<'a> Copier<'a> {
 
     pub(super) async fn read(&mut self, side: Side) -> Result<Snapshot, Failure> {
         if side == Side::Cluster {
-            let has_user_record = self.record.as_ref().is_some_and(|it| !it.user.is_empty());
-            let is_user_only =
-                self.args.allow_other_clients || (has_user_record && self.procedure == Procedure::Prepared);
+            let is_user_only = self.args.allow_other_clients || !self.record.user.is_empty();
             return self.cluster.read(&self.selection, is_user_only).await;
         }
         let mut snapshot = redis_side::read(&mut self.redis, &self.selection, &self.cluster.limits).await?;
@@ -239,10 +202,8 @@ pub(super) fn in_use(problem: String) -> Failure {
 async fn inspect_redis(
     redis: &mut Connection,
     args: &CopyArgs,
-    procedure: Procedure,
 ) -> Result<(Option<LockUser>, Vec<RedisClient>), Failure> {
-    let is_optional = args.cut_manually || (args.force && procedure == Procedure::Manual);
-    let is_skipped = |failure: &Failure| is_optional && failure.exit != Exit::Unavailable;
+    let is_skipped = |failure: &Failure| args.cut_manually && failure.exit != Exit::Unavailable;
     let user = match &args.lock_user {
         Some(name) => LockUser::read_existing(redis, name).await.map(Some),
         None => Ok(None),

@@ -1,7 +1,7 @@
 //! Moves live locks between a Redis and the cluster (docs/migrate.md).
 //!
 //! One side owns the locks, and the cluster records which ([`record`]). [`moves`] changes the owner: it closes the
-//! source, copies, and opens the target. [`manual`] is `import` and `export`, where the operator closes and opens Redis.
+//! source, copies, and opens the target.
 //!
 //! The copy ([`copier`]) is safe because the source no longer changes: a client relies only on replies that it has
 //! received, and the source executed all of those before it was closed. Each TTL restarts after it was read, so no lease
@@ -12,7 +12,6 @@ mod cluster_side;
 mod copier;
 mod counters;
 mod lock_user;
-mod manual;
 mod monitor;
 mod moves;
 mod node_clients;
@@ -33,7 +32,7 @@ use futures_util::future::LocalBoxFuture;
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_client::OwningSide;
 
-pub use self::args::{CopyArgs, FinishArgs, MoveArgs, OpenArgs};
+pub use self::args::{FinishArgs, MoveArgs, OpenArgs};
 
 /// As a shell reports SIGINT.
 const EXIT_INTERRUPTED: u8 = 130;
@@ -85,8 +84,6 @@ pub enum MoveCommand<'a> {
     Move(&'a MoveArgs),
     Finish(&'a FinishArgs),
     Open(&'a OpenArgs),
-    /// `import` or `export`, with the target.
-    Copy(Side, &'a CopyArgs),
 }
 
 pub fn run(command: MoveCommand<'_>) -> LocalBoxFuture<'_, Result<Exit, Failure>> {
@@ -102,7 +99,6 @@ pub fn run(command: MoveCommand<'_>) -> LocalBoxFuture<'_, Result<Exit, Failure>
             },
             MoveCommand::Finish(args) => Box::pin(record_commands::finish(args)).await?,
             MoveCommand::Open(args) => Box::pin(record_commands::open(args)).await?,
-            MoveCommand::Copy(target, args) => Box::pin(manual::copy(target, args)).await?,
         }
         Ok(Exit::Ok)
     })

@@ -108,9 +108,6 @@ pub(super) struct LoginCheck<'a> {
     pub(super) lock_user: Option<&'a str>,
     pub(super) rules: Option<&'a LockUser>,
     pub(super) clients: &'a [RedisClient],
-    /// Without a password, the copy's locks belong to no principal, and the application can use them. But only its own
-    /// login shows that it will reach the same namespace.
-    pub(super) allows_anonymous: bool,
 }
 
 impl LoginCheck<'_> {
@@ -141,7 +138,7 @@ impl LoginCheck<'_> {
     fn check_credential(&self) -> Option<String> {
         let (name, hashes) = (self.lock_user?, self.rules.map_or(&[][..], |rules| &rules.password_hashes));
         let is_lock_user = match &self.cluster.password {
-            None => self.allows_anonymous || (name == "default" && hashes.is_empty()),
+            None => name == "default" && hashes.is_empty(),
             Some(password) => {
                 let hash = format!("{:x}", Sha256::digest(password));
                 (hashes.is_empty() || hashes.contains(&hash))

@@ -120,8 +120,7 @@ impl Planner<'_> {
             if self.args.no_counters {
                 plan.reject(key, "is a fencing counter: replace --no-counters with --counters");
             } else if self.to == Side::Cluster && *value > self.token {
-                let remedy = "retry once they have passed it (they follow the clock; below format level 8, only after \
-                              `leasehold cluster transfer-leader`)";
+                let remedy = "retry once they have passed it (they follow the clock)";
                 plan.reject(key, format!("is {value}, above the cluster's tokens ({}): {remedy}", self.token));
             }
         }

@@ -13,9 +13,6 @@ use serde::{Deserialize, Serialize};
 use super::snapshot::Snapshot;
 use super::{Side, rejected};
 
-pub(super) const LEVEL_NEEDED: u32 = 7;
-pub(super) const WHAT_A_RECORD_ADDS: &str = "a record of which side owns the locks, which protects that side from a \
-                                             wrong copy, and closes the cluster after an export";
 pub(super) const RESTORED_ADVICE: &str = "the cluster was restored, so the owner of the locks is unknown: run `leasehold \
                                           redis open --force` if it is the cluster, or `leasehold redis prepare --to cluster` if \
                                           it is Redis";
@@ -80,19 +77,14 @@ impl std::fmt::Display for PreparedRedis {
 }
 
 impl Record {
-    /// Returns the records of the namespace, or `None` below [`LEVEL_NEEDED`].
-    pub(super) async fn load_all(options: &ClientOptions) -> Result<Option<Vec<Self>>, Failure> {
+    /// Returns the records of the namespace.
+    pub(super) async fn load_all(options: &ClientOptions) -> Result<Vec<Self>, Failure> {
         let listed = match leasehold_client::redis_moves(options, false).await {
             Ok(listed) => listed,
-            Err(error) => {
-                // An older node lacks the call.
-                let level = leasehold_client::cluster_status(options).await.map(|status| status.level);
-                let is_too_low = level.is_ok_and(|level| (1..LEVEL_NEEDED).contains(&level));
-                return if is_too_low { Ok(None) } else { Err(diagnose_error(options, error).await) };
-            }
+            Err(error) => return Err(diagnose_error(options, error).await),
         };
         let records = listed.moves.into_iter().filter(|record| record.namespace == options.namespace);
-        (listed.level >= LEVEL_NEEDED).then(|| records.map(Self::from_message).collect()).transpose()
+        records.map(Self::from_message).collect()
     }
 
     fn from_message(message: RedisMove) -> Result<Self, Failure> {

@@ -19,7 +19,7 @@ fn take_selected(records: &mut Vec<Record>, lock_user: Option<&str>) -> Result<O
         (None, _) => true,
         (Some(name), _) if has_own => record.user == name,
         (Some(name), Some(prepared)) => prepared == name,
-        // No name is recorded after `open` or `export`, or in a backup from before `prepare`.
+        // No name is recorded after `open`, or in a backup from before `prepare`.
         (Some(_), None) => is_only && record.user.is_empty(),
     };
     let matching = Vec::from_iter((0..records.len()).filter(|index| matches(&records[*index])));
@@ -52,7 +52,7 @@ fn describe_all<'a>(records: impl Iterator<Item = &'a Record>) -> String {
 pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
     let options = args.client.options();
     let namespace = &options.namespace;
-    let mut records = Record::load_all(&options).await?.unwrap_or_default();
+    let mut records = Record::load_all(&options).await?;
     let Some(mut record) = take_selected(&mut records, args.lock_user.as_deref())? else {
         return Err(rejected(format!("namespace {namespace:?} has no move: check --namespace")));
     };
@@ -76,9 +76,11 @@ pub(super) async fn finish(args: &FinishArgs) -> Result<(), Failure> {
 /// Declares the cluster the owner, without access to Redis.
 pub(super) async fn open(args: &OpenArgs) -> Result<(), Failure> {
     let options = args.client.options();
+    let mut records = Record::load_all(&options).await?;
     // A proxy leads only to a namespace with a record, which an older backup lacks.
-    let or_new = |records: Vec<Record>| if records.is_empty() { vec![Record::default()] } else { records };
-    let mut records = Record::load_all(&options).await?.map(or_new).unwrap_or_default();
+    if records.is_empty() {
+        records.push(Record::default());
+    }
     let (namespace, lock_user) = (&options.namespace, args.lock_user.as_deref());
     // Without a name, only the records that need opening are candidates.
     records.retain(|record| lock_user.is_some() || !record.is_serving());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_cli_support::exit::Failure;
 use leasehold_cli_support::output::{format_duration_ms, to_millis};
 
-use super::copier::{Copier, Procedure};
+use super::copier::Copier;
 use super::plan::{Plan, Problem};
 use super::snapshot::Snapshot;
 use super::{Side, write};
@@ -34,19 +34,15 @@ impl Copier<'_> {
         is_outdated: &dyn Fn(&[u8]) -> bool,
     ) -> Result<Rehearsal, Failure> {
         let (clock, from) = (self.clock.clone(), self.to.other());
-        let start = clock.now();
         let target = self.read(self.to).await?;
         let target_read_at = clock.now();
         let source = self.read(from).await?;
         let source_read_at = clock.now();
-        if self.record.is_some() && self.to == Side::Cluster {
+        if self.to == Side::Cluster {
             self.token = self.token.max(raisable_token());
         }
         let mut plan = self.plan(&source, &target, is_outdated);
-        let mut duration = setup + 2 * source_read_at.since(target_read_at) + self.predict_writes(&plan).await?;
-        if self.procedure == Procedure::Manual {
-            duration += target_read_at.since(start) * if plan.removals.is_empty() { 1 } else { 2 };
-        }
+        let duration = setup + 2 * source_read_at.since(target_read_at) + self.predict_writes(&plan).await?;
         if !self.args.allow_long_pause && plan.problems.is_empty() {
             plan.problems = self.check_pause(duration + SWITCH_TIME, &source).await?;
         }
@@ -68,7 +64,7 @@ impl Copier<'_> {
     /// A holder that does not renew knows when its lock ends, so only a lock that outlives its TTL is at risk.
     async fn check_pause(&mut self, pause: Duration, source: &Snapshot) -> Result<Vec<Problem>, Failure> {
         let length = format_duration_ms(to_millis(pause));
-        if self.procedure == Procedure::Prepared && pause > PAUSE_MAX {
+        if pause > PAUSE_MAX {
             let reason =
                 format!("would last about {length}: run the command closer to both sides {LONG_PAUSE_OVERRIDE}");
             return Ok(vec![Problem::new(b"the pause", reason)]);

@@ -1,8 +1,7 @@
-//! Tests for `leasehold redis import` and `export` with a real Redis. `tests/system/tests/interop/migration` tests them
-//! under load.
+//! Tests of what `leasehold redis move` copies, with a real Redis and `--cut-manually`. `redis_move` tests how it closes
+//! and opens the two sides.
 
 use std::fs;
-use std::net::TcpStream;
 use std::path::Path;
 use std::process::Command;
 
@@ -53,15 +52,8 @@ pub(crate) struct Pair {
 }
 
 impl Pair {
-    /// The lock user is disabled.
     fn start(redis_flags: &[&str]) -> Option<Self> {
-        Self::start_with(redis_flags, &[]).inspect(|pair| assert_eq!(pair.redis("ACL SETUSER locks off"), "OK"))
-    }
-
-    /// Like `start`, but the cluster keeps no record of the owner, so that either side can be overwritten at any time.
-    fn start_without_record() -> Option<Self> {
-        Self::start_with(&[], &["--level-max", "6"])
-            .inspect(|pair| assert_eq!(pair.redis("ACL SETUSER locks off"), "OK"))
+        Self::start_with(redis_flags, &[])
     }
 
     pub(crate) fn start_with(redis_flags: &[&str], node_flags: &[&str]) -> Option<Self> {
@@ -91,7 +83,7 @@ impl Pair {
 
     fn copy(&self, arguments: &str) -> RunOutput {
         let Self { redis_address, node_address, .. } = self;
-        self.run(&format!("{arguments} lock:* --lock-user locks --redis {redis_address} --cluster {node_address}"))
+        self.run(&format!("{arguments} lock:* --cut-manually --redis {redis_address} --cluster {node_address}"))
     }
 
     pub(crate) fn write_file(&self, name: &str, text: &str) {
@@ -111,72 +103,27 @@ pub(crate) fn assert_problems(output: RunOutput, expected: &[(&str, &str)]) {
 
 #[test]
 fn locks_keep_owner_count_and_ttl_in_both_directions() {
-    let Some(pair) = Pair::start_without_record() else { return };
+    let Some(pair) = Pair::start(&[]) else { return };
     for command in ["SET lock:a \u{1}é PX 600000", "HSET lock:b thread 2", "PEXPIRE lock:b 600000", "SET cache x"] {
         pair.redis(command);
     }
-    assert!(pair.copy("import --no-counters --dry-run").expect_success().stdout.starts_with("would copy 2 locks"));
-    assert_eq!(pair.cluster.run(["ls", "-o", "json"]).stdout.matches("\"name\"").count(), 0);
-    for _ in 0..2 {
-        let report = pair.copy("import --no-counters -o json").expect_success().json();
-        assert_eq!((&report["locks"], &report["removed"]), (&json!(2), &json!(0)));
-    }
-    pair.redis("DEL lock:a lock:b");
-    pair.copy("export --no-counters").expect_success();
-    for side in [Pair::node, Pair::redis] {
+    let assert_has_locks = |side: fn(&Pair, &str) -> String| {
         assert_eq!([side(&pair, "GET lock:a"), side(&pair, "HGET lock:b thread")], ["\u{1}é", "2"]);
         for command in ["PTTL lock:a", "PTTL lock:b"] {
             assert!((500_000..=600_000).contains(&side(&pair, command).parse::<u64>().unwrap()));
         }
-    }
-    assert_eq!([pair.node("EXISTS cache"), pair.redis("DBSIZE")], ["0", "3"]);
-}
+    };
+    assert!(pair.copy("prepare --to cluster --no-counters").expect_success().stdout.starts_with("would copy 2 locks"));
+    assert_eq!(pair.cluster.run(["ls", "-o", "json"]).stdout.matches("\"name\"").count(), 0);
+    let report = pair.copy("move --to cluster --no-counters -o json").expect_success().json();
+    assert_eq!((&report["locks"], &report["removed"]), (&json!(2), &json!(0)));
+    assert_has_locks(Pair::node);
+    assert_eq!(pair.node("EXISTS cache"), "0");
 
-#[test]
-fn owner_is_recorded_and_never_overwritten() {
-    let Some(pair) = Pair::start(&[]) else { return };
-    pair.redis("SET lock:a me EX 600");
-    assert_problems(pair.copy("export --no-counters --replace -o json"), &[("the patterns", "--allow-empty")]);
-    pair.redis("RPUSH lock:list job");
-    assert_problems(pair.copy("import --no-counters -o json"), &[("lock:list", "is a list")]);
-    assert_problems(pair.copy("export --no-counters --replace --force -o json"), &[("lock:a", "Redis owns the locks")]);
-    pair.redis("DEL lock:list");
-    pair.copy("import --no-counters").expect_success();
-
-    pair.node("DELEX lock:a IFEQ me");
-    pair.node("SET lock:b you EX 600");
-    let overwritten = [("lock:b", "the cluster owns the locks"), ("lock:a", "the cluster owns the locks")];
-    assert_problems(pair.copy("import --no-counters --replace -o json"), &overwritten);
-    pair.redis("SET other:a them EX 600");
-    let Pair { redis_address, node_address, .. } = &pair;
-    let sides = format!("--no-counters --lock-user locks --redis {redis_address} --cluster {node_address}");
-    pair.run(&format!("import other:* {sides}")).expect_success();
-    assert_problems(pair.copy("export --no-counters -o json"), &[("other:a", "--allow-unmatched")]);
-
-    pair.copy("export other:* --no-counters --replace").expect_success();
-    assert_eq!(pair.redis("MGET other:a lock:a lock:b"), "them\n\nyou");
-    assert!(pair.node("SET lock:c late NX EX 600").contains("Redis owns its locks"));
-}
-
-#[test]
-fn lower_format_level_copies_and_says_what_it_lacks() {
-    let Some(pair) = Pair::start_without_record() else { return };
-    pair.redis("SET lock:a me EX 600");
-    assert!(pair.copy("import --no-counters").expect_success().stderr.contains("format level 7"));
-    assert_fails(pair.copy("prepare --to cluster --no-counters"), 65, "raise-level");
-}
-
-#[test]
-fn connections_of_a_sentinel_are_not_clients() {
-    let Some(pair) = Pair::start(&[]) else { return };
-    pair.write_file("sentinel.conf", &format!("sentinel monitor main 127.0.0.1 {} 1\n", port(&pair.redis_address)));
-    let mut sentinel = Command::new("redis-server");
-    sentinel.args(["sentinel.conf", "--sentinel", "--bind", "127.0.0.1", "--port", port(&free_address())]);
-    let _sentinel = KilledOnDrop(BackgroundProcess::start(sentinel.current_dir(pair.cluster.dir.path())));
-    eventually("Sentinel connects", || pair.redis("CLIENT LIST").matches("name=sentinel-").count() == 2);
-    pair.redis("SET lock:a me EX 600");
-    let import = format!("import lock:* --no-counters --redis {} --cluster {}", pair.redis_address, pair.node_address);
-    eventually("Redis has noticed that redis-cli is gone", || pair.run(&import).code == 0);
+    pair.redis("DEL lock:a lock:b");
+    pair.copy("move --to redis --no-counters").expect_success();
+    assert_has_locks(Pair::redis);
+    assert_eq!(pair.redis("DBSIZE"), "3");
 }
 
 #[test]
@@ -189,10 +136,11 @@ fn unmovable_keys_are_listed_and_nothing_is_copied() {
     }
     let expected =
         [("lock:forever", "no TTL"), ("lock:rw", "is a hash"), ("lock:value", "owner-max"), ("lock:week", "ttl-max")];
-    assert_problems(pair.copy("import --no-counters -o json --dry-run"), &expected);
-    assert_problems(pair.copy("import --no-counters -o json --force"), &expected);
+    assert_problems(pair.copy("prepare --to cluster --no-counters -o json"), &expected);
+    assert_problems(pair.copy("prepare --to cluster --no-counters -o json --force"), &expected);
     assert_eq!(pair.node("EXISTS lock:ok"), "0");
 
+    pair.redis("FLUSHALL");
     let acquire = |name, flag| pair.cluster.run(["acquire", name, "--ttl", "1h", flag, "-o", "json"]).json();
     acquire("lock:native", "--try");
     acquire("lock:shared", "--shared");
@@ -207,114 +155,96 @@ fn unmovable_keys_are_listed_and_nothing_is_copied() {
         ("lock:reserved", "reservation"),
         ("lock:shared", other),
     ];
-    assert_problems(pair.copy("export --no-counters -o json"), &expected);
+    assert_problems(pair.copy("prepare --to redis --no-counters -o json"), &expected);
 }
 
 #[test]
 fn only_replace_removes_the_locks_of_other_owners() {
-    let Some(pair) = Pair::start_without_record() else { return };
-    let [redis, node]: [fn(&Pair, &str) -> String; 2] = [Pair::redis, Pair::node];
-    for (direction, source, target) in [("import", redis, node), ("export", node, redis)] {
-        let [key, stale] = ["a", "stale"].map(|name| format!("lock:{direction}:{name}"));
-        source(&pair, &format!("SET {key} new EX 600"));
-        target(&pair, &format!("SET {key} old EX 600"));
-        target(&pair, &format!("SET {stale} old EX 600"));
-        target(&pair, "SET other old EX 600");
-        assert_problems(pair.copy(&format!("{direction} --no-counters -o json")), &[(&key, "--replace")]);
-        let dry_run = pair.copy(&format!("{direction} --no-counters --replace --dry-run")).expect_success();
-        assert!(dry_run.stdout.contains(&format!("would remove {stale:?}")), "{dry_run:?}");
-        assert_eq!(target(&pair, &format!("GET {key}")), "old");
-        pair.copy(&format!("{direction} --no-counters --replace")).expect_success();
-        assert_eq!(target(&pair, &format!("MGET {key} {stale} other")), "new\n\nold");
-        target(&pair, "DELEX other IFEQ old");
-    }
+    let Some(pair) = Pair::start(&[]) else { return };
+    pair.redis("SET lock:a new EX 600");
+    pair.node("SET lock:a old EX 600");
+    pair.node("SET lock:stale old EX 600");
+    let prepare = "prepare --to cluster --no-counters";
+    assert_problems(pair.copy(&format!("{prepare} -o json")), &[("lock:a", "--replace"), ("lock:stale", "--replace")]);
+    pair.node("SET other old EX 600");
+    let dry_run = pair.copy(&format!("{prepare} --allow-unmatched --replace --dry-run")).expect_success();
+    assert!(dry_run.stdout.contains("would remove \"lock:stale\""), "{dry_run:?}");
+    assert_eq!(pair.node("GET lock:a"), "old");
+    pair.copy(&format!("{prepare} --allow-unmatched --replace")).expect_success();
+    pair.copy("move --to cluster --no-counters").expect_success();
+    assert_eq!(pair.node("MGET lock:a lock:stale other"), "new\n\nold");
 }
 
 #[test]
 fn counters_of_free_and_new_locks_are_raised_and_checked() {
-    let Some(pair) = Pair::start_without_record() else { return };
+    let Some(pair) = Pair::start(&[]) else { return };
     let redisson = "redisson_lock_token:{lock:free}";
     pair.redis(&format!("SET {redisson} 7"));
-    assert_fails(pair.copy("export"), 64, "--counters FILE");
-    assert_problems(pair.copy("export --no-counters -o json"), &[(redisson, "is a fencing counter")]);
+    assert_fails(pair.copy("prepare --to redis"), 64, "--counters FILE");
+    assert_problems(pair.copy("prepare --to redis --no-counters -o json"), &[(redisson, "is a fencing counter")]);
     pair.write_file("patterns", "fence:*\n");
-    assert_fails(pair.copy("export --counters patterns"), 64, "list each key");
+    assert_fails(pair.copy("prepare --to redis --counters patterns"), 64, "list each key");
 
     pair.write_file("counters", "\u{feff} \"lock:new:fence\"\r\n\r\n");
     pair.node("SET lock:a me EX 600");
     let token = || pair.node("LEASEHOLD.TOKEN lock:a me").parse::<u64>().unwrap();
     let old_token = token();
-    pair.copy("export --counters counters").expect_success();
+    pair.copy("prepare --to redis --counters counters").expect_success();
+    pair.copy("move --to redis --counters counters").expect_success();
     let counters = [redisson, "lock:new:fence"].map(|key| pair.redis(&format!("INCR {key}")).parse::<u64>().unwrap());
     assert!(counters.iter().all(|counter| *counter > old_token), "{counters:?}");
-    pair.copy("import --counters counters").expect_success();
+    pair.copy("move --to cluster --counters counters").expect_success();
     assert!(counters.iter().all(|counter| *counter < token()), "the owner kept its outdated grant");
 
-    pair.redis("INCRBY lock:new:fence 1000");
-    assert_problems(pair.copy("import --counters counters -o json"), &[("lock:new:fence", "transfer-leader")]);
+    pair.copy("move --to redis --counters counters").expect_success();
+    // The cluster raises its tokens only as far as the clock, which needs months for this.
+    pair.redis("INCRBY lock:new:fence 10000000000000");
+    let moved = pair.copy("move --to cluster --counters counters -o json");
+    assert_problems(moved, &[("lock:new:fence", "above the cluster's tokens")]);
 }
 
 #[test]
-fn resent_redisson_unlock_counts_once_after_import_and_prevents_export() {
+fn resent_redisson_unlock_counts_once_after_a_move_and_prevents_the_move_back() {
     let Some(pair) = Pair::start(&[]) else { return };
     let unlock = ["EVAL", REDISSON_UNLOCK, "2", "lock:a", "redisson_unlock_latch:{lock:a}:5f3a", "thread"];
     pair.redis("HSET lock:a thread 2");
     assert_eq!(redis_cli(&pair.redis_address, &unlock), "0");
-    pair.copy("import --no-counters").expect_success();
+    pair.copy("prepare --to cluster --no-counters").expect_success();
+    pair.copy("move --to cluster --no-counters").expect_success();
     assert_eq!(redis_cli(&pair.node_address, &unlock), "0");
     assert_eq!(pair.node("HGET lock:a thread"), "1");
 
     pair.node("HINCRBY lock:a thread 1");
-    assert_problems(pair.copy("export --no-counters -o json"), &[("lock:a", "re-entered")]);
-    pair.copy("export --no-counters --force").expect_success();
+    assert_problems(pair.copy("move --to redis --no-counters -o json"), &[("lock:a", "re-entered")]);
+    pair.copy("move --to redis --no-counters --force").expect_success();
     assert_eq!(pair.redis("HGET lock:a thread"), "2");
 }
 
 #[test]
-fn remaining_clients_and_wrong_servers_are_rejected() {
+fn wrong_servers_are_rejected() {
     let Some(pair) = Pair::start(&[]) else { return };
     let (redis, node) = (&pair.redis_address, &pair.node_address);
-    let import = |redis, node| pair.run(&format!("import lock:* --no-counters --redis {redis} --cluster {node}"));
-    assert_fails(import(node, node), 64, "this is a Leasehold node");
-    eventually("Redis has no other client", || import(redis, redis).stderr.contains("this is not a Leasehold node"));
-    assert_fails(pair.copy("export --no-counters --namespace other"), 64, "set --namespace");
-
-    let idle = TcpStream::connect(node).unwrap();
-    assert_fails(pair.copy("export --no-counters"), 65, "this node has Redis clients");
-    let export = pair.copy("export --no-counters --allow-other-clients").expect_success();
-    assert!(export.stderr.contains("no held lock matches"), "{export:?}");
-    drop(idle);
-
-    let idle = TcpStream::connect(redis).unwrap();
-    assert_fails(import(redis, node), 65, "--lock-user");
-    drop(idle);
-    pair.redis("ACL SETUSER locks on >secret ~* +@all");
-    assert_fails(pair.copy("import --no-counters"), 65, "ACL SETUSER locks off");
-    let mut client = Command::new("redis-cli");
-    client.args(["-p", port(redis), "--user", "locks", "--pass", "secret", "BLPOP", "none", "0"]);
-    let _client = KilledOnDrop(BackgroundProcess::start(&mut client));
-    eventually("the client connects", || pair.redis("CLIENT LIST").contains("user=locks"));
-    pair.redis("ACL SETUSER locks off");
-    assert_fails(pair.copy("import --no-counters"), 65, "Redis has a client at");
-    pair.copy("import --no-counters --force --allow-empty").expect_success();
-    pair.redis("ACL SETUSER default -acl");
-    assert_fails(pair.copy("import --no-counters --dry-run"), 65, "NOPERM");
-
+    let prepare = |redis, node| {
+        pair.run(&format!("prepare --to cluster lock:* --no-counters --cut-manually --redis {redis} --cluster {node}"))
+    };
+    assert_fails(prepare(node, node), 64, "this is a Leasehold node");
+    assert_fails(prepare(redis, redis), 64, "this is not a Leasehold node");
+    assert_fails(pair.copy("prepare --to redis --no-counters --namespace other"), 64, "set --namespace");
     pair.redis(&format!("REPLICAOF 127.0.0.1 {}", port(redis)));
-    assert_fails(pair.copy("import --no-counters"), 64, "primary");
+    assert_fails(prepare(redis, node), 64, "primary");
 }
 
 #[test]
 fn client_that_bypasses_the_cut_fails_the_copy() {
     let Some(pair) = Pair::start(&[]) else { return };
     pair.write_file("counters", "fence\n");
+    pair.redis("SET lock:a me EX 600");
+    pair.copy("prepare --to cluster --counters counters").expect_success();
     let mut client = Command::new("redis-benchmark");
     client.args(["-p", port(&pair.redis_address), "-c", "1", "-n", "1000000000", "-q", "INCR", "fence"]);
     let _client = KilledOnDrop(BackgroundProcess::start(&mut client));
-    pair.redis("SET lock:a me EX 600");
-    eventually("a failed copy", || {
-        pair.copy("import --counters counters").stderr.contains("changed \"fence\" on Redis")
-    });
+    eventually("the client writes", || pair.redis("EXISTS fence") == "1");
+    assert_fails(pair.copy("move --to cluster --counters counters"), 65, "\"fence\" on");
 }
 
 #[test]
@@ -335,24 +265,27 @@ fn both_sides_accept_tls_and_passwords() {
     pair.redis("ACL SETUSER admin on >hunter2 ~* +@all");
     pair.write_file("password", "hunter2\r\n");
 
-    let import = |password: &str| {
-        let mut command =
-            pair.cluster.command(["redis", "import", "lock:*", "--no-counters", "--namespace", "billing"]);
-        command.args([
-            "--allow-other-login",
-            "--lock-user",
-            "locks",
-            "--redis",
-            &format!("rediss://admin@{tls_address}/3"),
+    let copy = |verb: &str, password: &str| {
+        let mut command = pair.cluster.command([
+            "redis",
+            verb,
+            "--to",
+            "cluster",
+            "lock:*",
+            "--no-counters",
+            "--namespace",
+            "billing",
         ]);
+        command.args(["--allow-other-login", "--cut-manually", "--redis", &format!("rediss://admin@{tls_address}/3")]);
         command.args(["--redis-tls-ca", ca, "--redis-tls-cert", certificate, "--redis-tls-key", key]);
         command.arg("--redis-password-file").arg(pair.cluster.dir.path().join("password"));
         run(command.args(["--cluster", &format!("rediss://app:{password}@{}", pair.node_address)]))
     };
-    let rejected = import("mistyped");
+    let rejected = copy("prepare", "mistyped");
     assert!(!rejected.stderr.contains("mistyped"), "{rejected:?}");
     assert_fails(rejected, 65, "check the user in --cluster");
-    import("p%40ss").expect_success();
+    copy("prepare", "p%40ss").expect_success();
+    copy("move", "p%40ss").expect_success();
     let holder = &pair.cluster.run(["get", "lock:a", "--namespace", "billing", "-o", "json"]).json()["holders"][0];
     assert!(holder["owner"] == "me" && holder["principal"].as_str().unwrap().contains("app"), "{holder}");
 }

@@ -107,7 +107,6 @@ fn only_the_owner_is_open_and_tokens_rise_in_both_directions() {
     let status = it.pair.cluster.run(["cluster", "status", "-o", "json"]).json();
     assert_eq!(status["closed_namespaces"][0]["owner"], "redis");
     assert!(it.pair.cluster.run(["cluster", "status"]).stderr.contains("is closed to Redis clients"));
-    assert_fails(it.run("import"), 65, "use `leasehold redis move --to cluster`");
     assert_fails(it.pair.run("open"), 65, "may be open");
 
     let mut token = 0;

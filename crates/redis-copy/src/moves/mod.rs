@@ -20,10 +20,10 @@ use leasehold_platform::random;
 use rand::Rng;
 
 use crate::args::{CopyArgs, MoveArgs};
-use crate::copier::{Copier, Procedure, QUIET_MIN, in_use};
+use crate::copier::{Copier, QUIET_MIN, in_use};
 use crate::monitor::Monitor;
 use crate::plan::Plan;
-use crate::record::{LEVEL_NEEDED, PreparedRedis, Record};
+use crate::record::{PreparedRedis, Record};
 use crate::redis_group::{RedisGroup, SafeModules, list_replicas};
 use crate::rehearsal::Rehearsal;
 use crate::report::{self, Progress};
@@ -149,13 +149,8 @@ fn managed_lock_user<'a>(args: &'a CopyArgs, own_user: &str) -> Result<Option<&'
 }
 
 /// Selects the record that this command will write, and returns it as it was found.
-fn select_record(copier: &mut Copier<'_>) -> Result<Record, Failure> {
-    let Some(record) = &mut copier.record else {
-        return Err(rejected(format!(
-            "a move needs format level {LEVEL_NEEDED}, at which the cluster can close a namespace: upgrade all nodes, \
-             and run `leasehold cluster raise-level`"
-        )));
-    };
+fn select_record(copier: &mut Copier<'_>) -> Record {
+    let record = &mut copier.record;
     let mut found = record.clone();
     if copier.args.allow_other_clients {
         let is_other_user = found.details.redis.as_ref().is_some_and(|it| it.lock_user != copier.args.lock_user);
@@ -166,7 +161,7 @@ fn select_record(copier: &mut Copier<'_>) -> Result<Record, Failure> {
         }
         record.narrow_to(&copier.node_user);
     }
-    Ok(found)
+    found
 }
 
 impl<'a> Mover<'a> {
@@ -176,8 +171,8 @@ impl<'a> Mover<'a> {
         let server = args.redis_server()?;
         let url = server.url.clone();
         let lock_user = managed_lock_user(args, url.user.as_deref().unwrap_or("default"))?;
-        let mut copier = Copier::connect(args, server, *to, Procedure::Prepared).await?;
-        let found = select_record(&mut copier)?;
+        let mut copier = Copier::connect(args, server, *to).await?;
+        let found = select_record(&mut copier);
         let redis = PreparedRedis {
             id: found.details.redis.as_ref().map_or_else(|| random::rng().random(), |redis| redis.id),
             servers: BTreeSet::from([url.address]),
@@ -277,15 +272,14 @@ impl<'a> Mover<'a> {
     }
 
     fn add_patterns(&mut self) {
-        self.copier.record.iter_mut().for_each(|record| record.add_patterns(&self.copier.selection.patterns));
+        self.copier.record.add_patterns(&self.copier.selection.patterns);
     }
 
     /// Stores the record under a new version, after which no earlier command can change either side.
     async fn claim(&mut self, owner: Side, is_closed: bool) -> Result<(), Failure> {
-        if let Some(record) = &mut self.copier.record {
-            record.details.redis = Some(self.redis.clone());
-            record.details.modules = self.group.iter().flat_map(|group| group.modules.names.clone()).collect();
-        }
+        let details = &mut self.copier.record.details;
+        details.redis = Some(self.redis.clone());
+        details.modules = self.group.iter().flat_map(|group| group.modules.names.clone()).collect();
         self.copier.store(owner, is_closed).await?;
         let Some(group) = &mut self.group else { return Ok(()) };
         group.evict_earlier_commands(&mut self.copier.redis).await
@@ -309,7 +303,7 @@ impl<'a> Mover<'a> {
     /// Reopens the source. Storing the record first fails if the owner has changed, even without this command's knowledge.
     async fn abandon(&mut self) -> Result<(), Failure> {
         let from = self.copier.to.other();
-        if self.copier.record.as_ref().is_none_or(|record| record.owner != Some(from)) {
+        if self.copier.record.owner != Some(from) {
             return Err(rejected("the target may have opened"));
         }
         self.copier.store(from, true).await?;
@@ -365,8 +359,8 @@ impl<'a> Mover<'a> {
                 self.copier.store(from, true).await?;
             }
             self.copier.write(&plan, &source, &target).await?;
-            if let (Side::Redis, Some(record)) = (from, &mut self.copier.record) {
-                record.set_counters(&self.copier.selection.counters, &source);
+            if from == Side::Redis {
+                self.copier.record.set_counters(&self.copier.selection.counters, &source);
             }
             self.copier.ensure_unused(from, &source).await?;
         }

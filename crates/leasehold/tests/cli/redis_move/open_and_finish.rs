@@ -94,7 +94,7 @@ fn finished_move_stays_open_after_a_restore_and_can_be_reversed() {
     it.restore();
     eventually("the cluster grants", || it.node("SET lock:b you NX EX 600") == "OK");
     assert!(it.node("INFO move").contains("serving:1"));
-    for arguments in ["move --to redis", "move --to cluster", "prepare --to cluster", "import"] {
+    for arguments in ["move --to redis", "move --to cluster", "prepare --to cluster"] {
         assert_fails(it.run(arguments), 65, "is finished");
     }
 

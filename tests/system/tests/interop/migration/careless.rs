@@ -166,7 +166,7 @@ impl Operator {
             let (choice, fault) = (self.random.random_range(0..24), self.draw_fault());
             let wrong = *WRONG_ARGUMENTS.choose(&mut self.random).context("no arguments")?;
             let signal = *[Signal::KILL, Signal::INT, Signal::STOP].choose(&mut self.random).context("no signal")?;
-            let other = ["import --replace", "export --replace", "prepare --to cluster", "prepare --to redis"];
+            let other = ["prepare --to cluster", "prepare --to redis"];
             let other = *other.choose(&mut self.random).context("no command")?;
             match choice {
                 0 => return Ok(()),

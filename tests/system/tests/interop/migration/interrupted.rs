@@ -1,4 +1,4 @@
-//! Copies 10,000 locks in each direction, and kills the command or a node partway.
+//! Moves 10,000 locks in each direction, and kills the command or a node partway.
 
 use std::process::Command;
 use std::time::Duration;
@@ -39,9 +39,9 @@ struct Servers {
 }
 
 impl Servers {
-    /// Returns the number of locks with the right owner, hold count and TTL at the target of `direction`.
-    async fn count_intact(&mut self, direction: &str, prefix: &str) -> Result<usize> {
-        if direction == "export" {
+    /// Returns the number of locks with the right owner, hold count and TTL on `side`.
+    async fn count_intact(&mut self, side: &str, prefix: &str) -> Result<usize> {
+        if side == "redis" {
             let args = ["EVAL", COUNT_INTACT_LOCKS, "0", prefix, &LOCKS.to_string(), &TTL_MS_MIN.to_string()];
             return Ok(String::from_utf8(self.connection.call(&args).await?)?
                 .trim_matches([':', '\r', '\n'])
@@ -56,13 +56,13 @@ impl Servers {
         Ok(locks.iter().filter(|lock| lock.holders.iter().any(|holder| is_intact(&lock.name, holder))).count())
     }
 
-    fn start_copy(&self, direction: &str, prefix: &str, [redis, node]: &[String; 2]) -> Result<Program> {
+    fn start(&self, verb: &str, side: &str, prefix: &str, [redis, node]: &[String; 2]) -> Result<Program> {
         let mut command = Command::new(leasehold_binary()?);
-        command.args(["redis", direction, &format!("{prefix}*"), "--no-counters", "--lock-user", "locks"]);
+        command.args(["redis", verb, "--to", side, &format!("{prefix}*"), "--no-counters", "--cut-manually"]);
         // The cluster still has the locks of the earlier rounds.
-        command.arg("--allow-unmatched");
+        command.args(["--allow-unmatched", "--allow-long-pause"]);
         command.args(["--redis", redis, "--cluster", node, "--endpoints", &self.cluster.endpoints().join(",")]);
-        Program::start(direction, command)
+        Program::start(side, command)
     }
 
     async fn addresses(&self) -> Result<(u64, [String; 2])> {
@@ -70,15 +70,15 @@ impl Servers {
         Ok((leader, [self.redis.address(), self.cluster.node(leader).redis_address()]))
     }
 
-    async fn interrupt_copy(&mut self, direction: &str, prefix: &str, victim: Victim) -> Result<()> {
+    async fn interrupt_copy(&mut self, side: &str, prefix: &str, victim: Victim) -> Result<()> {
         let (leader, mut addresses) = self.addresses().await?;
-        let target = &mut addresses[usize::from(direction == "import")];
+        let target = &mut addresses[usize::from(side == "cluster")];
         let proxy = Proxy::start_with_latency(target.clone(), ROUND_TRIP).await?;
         *target = proxy.address();
-        let copy = self.start_copy(direction, prefix, &addresses)?;
+        let copy = self.start("move", side, prefix, &addresses)?;
         let has_first_lock = || async {
             let key = format!("{prefix}1");
-            if direction == "import" {
+            if side == "cluster" {
                 // The Redis port may be closed.
                 return (!self.client.get(&key).await.ok()?.holders.is_empty()).then_some(());
             }
@@ -90,13 +90,13 @@ impl Servers {
             drop(copy);
         } else {
             self.cluster.node_mut(leader).kill()?;
-            // An export writes only to Redis, and reads from any node.
+            // A move to Redis writes locks only there, and reads from any node.
             let result = copy.finish(WORKLOAD_TIMEOUT).await;
-            ensure!(direction == "export" || result.is_err(), "the import survived the loss of its node");
+            ensure!(side == "redis" || result.is_err(), "the move survived the loss of its node");
         }
-        let copied = self.count_intact(direction, prefix).await?;
-        eprintln!("{direction}, {victim:?} killed: {copied} locks at the target");
-        ensure!(copied < LOCKS || (direction, victim) == ("export", Victim::Leader), "the copy was not interrupted");
+        let copied = self.count_intact(side, prefix).await?;
+        eprintln!("{side}, {victim:?} killed: {copied} locks at the target");
+        ensure!(copied < LOCKS || (side, victim) == ("redis", Victim::Leader), "the copy was not interrupted");
         Ok(())
     }
 }
@@ -113,19 +113,20 @@ async fn second_run_completes_an_interrupted_copy() -> Result<()> {
     let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
     let connection = RespConnection::connect(&redis.address()).await?;
     let mut servers = Servers { cluster, client, redis, connection };
-    servers.connection.call(&["ACL", "SETUSER", "locks", "off"]).await?;
     for (prefix, victim) in [("a:", None), ("b:", Some(Victim::Command)), ("c:", Some(Victim::Leader))] {
         servers.connection.call(&["EVAL", CREATE_LOCKS, "0", prefix, &LOCKS.to_string()]).await?;
-        for direction in ["import", "export"] {
+        let (_, addresses) = servers.addresses().await?;
+        servers.start("prepare", "cluster", prefix, &addresses)?.finish(WORKLOAD_TIMEOUT).await?;
+        for side in ["cluster", "redis"] {
             if let Some(victim) = victim {
-                servers.interrupt_copy(direction, prefix, victim).await?;
+                servers.interrupt_copy(side, prefix, victim).await?;
             }
             let (_, addresses) = servers.addresses().await?;
-            let printed = servers.start_copy(direction, prefix, &addresses)?.finish(WORKLOAD_TIMEOUT).await?;
+            let printed = servers.start("move", side, prefix, &addresses)?.finish(WORKLOAD_TIMEOUT).await?;
             eprintln!("{}", printed.join("; "));
-            for side in ["import", "export"] {
-                let intact = servers.count_intact(side, prefix).await?;
-                ensure!(intact == LOCKS, "after the {direction}, the target of an {side} has {intact} intact locks");
+            for checked in ["cluster", "redis"] {
+                let intact = servers.count_intact(checked, prefix).await?;
+                ensure!(intact == LOCKS, "after the move to {side}, {checked} has {intact} intact locks");
             }
             servers.connection.call(&["FLUSHALL"]).await?;
             for id in servers.cluster.ids() {

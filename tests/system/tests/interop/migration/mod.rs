@@ -107,7 +107,7 @@ async fn double_locking_prints_what_the_page_shows() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn raising_tokens_for_an_import_keeps_the_records_of_released_leases() -> Result<()> {
+async fn raising_tokens_for_a_move_keeps_the_records_of_released_leases() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
     let cluster = Cluster::start(ClusterOptions::default()).await?;
     let options = ClientOptions::new(cluster.endpoints());
