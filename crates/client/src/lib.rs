@@ -51,9 +51,6 @@
 //!
 //! - Every future is safe to drop. The client then cancels the request, and retries the cancellation in the background
 //!   until it is acknowledged. Any further effect of dropping a future is documented on its method.
-//! - Sessions, shared locks, permits, values and similar features need format level 2. Below that level, only exclusive
-//!   locks with their own leases are available, and everything else fails with [`Error::Refused`]. Minimum holds and
-//!   slots need level 5.
 //! - The crate is tested on Linux, and also compiles for macOS and Windows. Deadlines use a clock that keeps running
 //!   during suspend ([`clock`]), never the wall clock.
 //! - The client does not poll for a lock: the cluster responds when the lock is granted.

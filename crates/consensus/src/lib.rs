@@ -27,7 +27,7 @@ pub use apply::observer::ApplyObserver;
 pub use cluster::init::InitError;
 pub use integrity::divergence::{DivergenceStats, PeerAgreement};
 pub use leader::bootstrap_command::time_to_counter;
-pub use leasehold_state_machine::{LEVEL_MAX, Limits, REDIS_DATABASE_MAX};
+pub use leasehold_state_machine::{LEVEL_MAX, LEVEL_SERVING_MIN, Limits, REDIS_DATABASE_MAX};
 pub use node::cluster_size::read_cluster_size;
 pub use node::metrics::{DiskUsage, NodeMetrics, WriteTimings};
 pub use node::raise_level::{LevelChange, RaiseLevelError};

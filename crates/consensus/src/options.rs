@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use leasehold_platform::net::Dialer;
-use leasehold_state_machine::{LEVEL_ACCESS, LEVEL_MAX, LEVEL_MIN, REQUEST_RETENTION_MS};
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_SERVING_MIN, REQUEST_RETENTION_MS};
 
 use crate::storage::Storage;
 use crate::storage::backup::Backup;
@@ -151,12 +151,11 @@ impl NodeOptions {
             }
             Some(_) => {}
         }
-        if !(LEVEL_MIN..=LEVEL_MAX).contains(&self.level_max) {
-            return reject("level-max", format!("{} is not between {LEVEL_MIN} and {LEVEL_MAX}", self.level_max));
-        }
-        if self.bootstrap_requires_tokens && self.level_max < LEVEL_ACCESS {
-            let problem = format!("needs format level {LEVEL_ACCESS}, but level-max is {}", self.level_max);
-            return reject("bootstrap-require-tokens", problem);
+        if !(LEVEL_SERVING_MIN..=LEVEL_MAX).contains(&self.level_max) {
+            return reject(
+                "level-max",
+                format!("{} is not between {LEVEL_SERVING_MIN} and {LEVEL_MAX}", self.level_max),
+            );
         }
         let tuning = &self.tuning;
         if tuning.heartbeat < Duration::from_millis(5) {

@@ -105,11 +105,11 @@ fn invalid_value_error_names_field() {
         let message = merge_error(&["--node-id", "1", "--data-dir", "/d", "--peers", peers]);
         assert!(message.starts_with("peers:"), "{peers}: {message}");
     }
-    for level in ["0", "1000"] {
+    for level in ["0", "7", "1000"] {
         let mut line = MINIMAL_FLAGS.to_vec();
         line.extend(["--level-max", level]);
         let message = merge_error(&line);
-        assert!(message.starts_with("level-max:") && message.contains(&format!("1 and {LEVEL_MAX}")), "{message}");
+        assert!(message.starts_with("level-max:") && message.contains(&format!("8 and {LEVEL_MAX}")), "{message}");
     }
     let mut line = MINIMAL_FLAGS.to_vec();
     line.extend(["--listen", "7400"]);

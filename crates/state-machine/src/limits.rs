@@ -173,6 +173,9 @@ pub const LEVEL_MAX: u32 = 9;
 /// - Level 9: [`LEVEL_ACCESS_VERSIONS`], [`LEVEL_METRICS_KEY`], [`LEVEL_DAPR_APP_IDS`] and
 ///   [`LEVEL_REPORTED_SUCCESS`]
 pub const LEVEL_MIN: u32 = 1;
+/// The lowest format level at which a cluster serves clients. The levels below it exist only to replay old entries, and
+/// a cluster raises itself to this one (RULES.md, M73).
+pub const LEVEL_SERVING_MIN: u32 = 8;
 /// From this level on, the state records whether a request was sent more than once, so a node can abandon one send
 /// without affecting the others.
 pub const LEVEL_RESEND_TRACKING: u32 = 3;

@@ -9,8 +9,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use leasehold_state_machine::{
-    ApplyEffects, Batch, BootstrapCluster, ClusterId, Command, EntryId, EventKind, HEADER_KEY, LeaderStamp, LogTime,
-    Operation, StateMachine,
+    ApplyEffects, Batch, BootstrapCluster, ClusterId, Command, EntryId, EventKind, HEADER_KEY, LEVEL_MAX, LeaderStamp,
+    LogTime, Operation, StateMachine,
 };
 
 use super::fingerprint::{Hasher128, fingerprint};
@@ -81,7 +81,7 @@ fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
         cluster: ClusterId(1),
         counter_start: ID_COUNTER_START,
         limits: scenario.limits.clone(),
-        level: scenario.format_level,
+        level: LEVEL_MAX,
     });
     let opened =
         (0..).zip(&scenario.clients).filter(|(_, plan)| plan.session.is_some_and(|session| session.initially_open));

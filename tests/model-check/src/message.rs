@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, CancelAcquire, CloseLease, Command, FencingToken, ForceRelease, HeldLock,
-    LEVEL_RESEND_TRACKING, LeaseId, LeaseRequest, LockRequest, LogTime, OpenSession, Operation, REQUEST_RETENTION_MS,
-    Release, Renew, RenewLease, RequestId, Wait,
+    AbandonAcquire, Acquire, CancelAcquire, CloseLease, Command, FencingToken, ForceRelease, HeldLock, LeaseId,
+    LeaseRequest, LockRequest, LogTime, OpenSession, Operation, REQUEST_RETENTION_MS, Release, Renew, RenewLease,
+    RequestId, Wait,
 };
 
 use super::client::CallId;
@@ -89,12 +89,11 @@ impl Message {
             MessageKind::Abandon { client, counter, call } => {
                 let all_attempts = scenario.seeded_bug == Some(SeededBug::CancelsEveryAttempt);
                 let request = request_id((*client, *counter));
-                let attempt = if all_attempts { u32::MAX } else { u32::from(call.attempt) };
                 // `AbandonAcquire` cannot express the seeded bug, because it ignores every other attempt.
-                if scenario.format_level >= LEVEL_RESEND_TRACKING && !all_attempts {
-                    Operation::AbandonAcquire(AbandonAcquire { request, attempt })
+                if all_attempts {
+                    Operation::CancelAcquire(CancelAcquire { request, attempt: u32::MAX, unless_renewed: true })
                 } else {
-                    Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: true })
+                    Operation::AbandonAcquire(AbandonAcquire { request, attempt: u32::from(call.attempt) })
                 }
             }
             MessageKind::Release { locks, .. } => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_state_machine::{Event, EventKind, GrantedLock, LEVEL_PERMIT_SLOTS, LossReason, Mode};
+use leasehold_state_machine::{Event, EventKind, GrantedLock, LossReason, Mode};
 
 use super::coverage::CoveragePoint;
 use super::events::{lock_index, plan_of};
@@ -59,7 +59,7 @@ fn check_and_record_grant(run: &Context, state: &mut State, grant: &GrantedLock,
         state.record_violation(Invariant::MinHoldsAreEnforced, format!("{grant:?} conflicts with {others:?}"));
     }
     let expected = match mode {
-        Mode::Permits { permits: 1, limit } if run.scenario.format_level >= LEVEL_PERMIT_SLOTS => {
+        Mode::Permits { permits: 1, limit } => {
             (0..limit).find(|slot| others.iter().all(|other| other.slot != Some(*slot)))
         }
         _ => None,

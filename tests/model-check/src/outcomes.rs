@@ -1,6 +1,6 @@
 //! Delivers command outcomes to clients and records them for the invariant checks.
 
-use leasehold_state_machine::{CancelOutcome, LEVEL_RESEND_TRACKING, LossReason, Outcome, Rejection, RenewOutcome};
+use leasehold_state_machine::{CancelOutcome, LossReason, Outcome, Rejection, RenewOutcome};
 
 use super::client::{AcquirePhase, CallId, Response, SessionState};
 use super::coverage::CoveragePoint;
@@ -131,14 +131,9 @@ fn record_applied_attempt(state: &mut State, key: RequestKey, attempt: u32) {
     }
 }
 
-/// Marks the call as one that its node must abandon if the call is aborted. Below [`LEVEL_RESEND_TRACKING`], nodes
-/// never abandon a grant, because another call may have reported it to the client.
+/// Marks the call as one that its node must abandon if the call is aborted.
 fn record_abandonable_call(scenario: &Scenario, state: &mut State, key: RequestKey, call: CallId, outcome: &Outcome) {
-    let is_abandonable = match outcome {
-        Outcome::Queued(_) => true,
-        Outcome::Granted(_) => scenario.format_level >= LEVEL_RESEND_TRACKING,
-        _ => false,
-    };
+    let is_abandonable = matches!(outcome, Outcome::Queued(_) | Outcome::Granted(_));
     let is_recorded = |history: &RequestHistory| history.abandonable_calls.contains(&call);
     if is_abandonable
         && plan_of(scenario, state, key).is_some_and(AcquirePlan::is_abortable)

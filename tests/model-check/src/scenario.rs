@@ -1,6 +1,6 @@
 //! Scenario definitions: what clients request, which faults can occur, and how far time advances.
 
-use leasehold_state_machine::{Bounds, LEVEL_MAX, Limits, Mode, REQUEST_RETENTION_MS};
+use leasehold_state_machine::{Bounds, Limits, Mode, REQUEST_RETENTION_MS};
 
 use super::coverage::CoveragePoint;
 use super::seeded::SeededBug;
@@ -34,8 +34,6 @@ pub struct Scenario {
     pub commands_advance_time: bool,
     /// Capacity bounds of the state machine.
     pub bounds: Bounds,
-    /// The format level of the nodes and the state machine. Defaults to the current one.
-    pub format_level: u32,
     pub limits: Limits,
     /// Whether clients send `lowest_unanswered`, their lowest request counter that has no response yet.
     pub sends_low_water_mark: bool,
@@ -56,7 +54,6 @@ impl Scenario {
             step_ms: 10,
             commands_advance_time: false,
             bounds: Bounds::default(),
-            format_level: LEVEL_MAX,
             limits: Limits { ttl_ms_min: 1, wait_ms_max: 1 << 30, ..Limits::default() },
             sends_low_water_mark: false,
             seeded_bug: None,
@@ -68,11 +65,6 @@ impl Scenario {
     pub fn require_coverage(mut self, points: &[CoveragePoint]) -> Self {
         self.required_coverage.extend_from_slice(points);
         self
-    }
-
-    #[must_use]
-    pub fn at_level(self, format_level: u32) -> Self {
-        Self { format_level, ..self }
     }
 
     #[must_use]

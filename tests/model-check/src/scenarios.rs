@@ -30,7 +30,6 @@ pub fn all_scenarios(size: ScenarioSize) -> Vec<Scenario> {
         dedicated_leases(size),
         duplicate_sends(size),
         hedged_attempts(size),
-        hedged_attempts_at_old_level(size),
         three_client_queue(size),
         sessions(size),
         expiring_sessions(size),
@@ -131,13 +130,6 @@ pub fn hedged_attempts(size: ScenarioSize) -> Scenario {
         CancelReleasedGrant,
         CancelSuperseded,
     ])
-}
-
-/// Like `hedged_attempts`, but at a format level that does not track resends, as when some nodes run an older build.
-#[must_use]
-pub fn hedged_attempts_at_old_level(size: ScenarioSize) -> Scenario {
-    let scenario = Scenario::new("second sends to old nodes", size.pick(2, 3), resending_clients(2, 1)).at_level(2);
-    scenario.require_coverage(&[GrantReplayedOnResend, AttemptSuperseded, CancelReleasedGrant, CancelDequeuedWaiter])
 }
 
 /// Returns one client that sends each attempt up to `sends` times, and one that waits for the same lock.

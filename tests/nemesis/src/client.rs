@@ -40,8 +40,6 @@ pub struct ClientSettings {
     pub seed: u64,
     /// Directory for the history journals.
     pub dir: PathBuf,
-    /// See [`WorkloadOptions::sends_duplicates`](leasehold_testkit::workload::WorkloadOptions::sends_duplicates).
-    pub sends_duplicates: bool,
     pub uses_access_tokens: bool,
 }
 
@@ -134,7 +132,6 @@ impl ClientProcess {
         ] {
             argv.extend([name.to_owned(), value]);
         }
-        argv.extend((!settings.sends_duplicates).then(|| "--no-copies".to_owned()));
         if settings.uses_access_tokens {
             argv.extend(principals::client_auth_args(&settings.dir, self.number));
         }

@@ -49,9 +49,6 @@ pub struct ClientArgs {
     /// Seed for all random choices
     #[arg(long)]
     pub seed: u64,
-    /// Never resend a request under the same attempt number; for clusters that start at an older format level
-    #[arg(long)]
-    pub no_copies: bool,
     /// CA certificate of the encrypted cluster
     #[arg(long, requires = "token")]
     pub authority: Option<PathBuf>,
@@ -67,7 +64,6 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
     let options = WorkloadOptions {
         client_count: args.workers,
         lock_count: args.locks,
-        sends_duplicates: !args.no_copies,
         external_resources: Some(Arc::new(resources)),
         ..WorkloadOptions::new(args.seed)
     };

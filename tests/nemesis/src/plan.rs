@@ -34,8 +34,8 @@ pub struct FaultPlan {
     pub steps: Vec<FaultStep>,
     /// Length of the fault injection period, after which the cluster is left to recover.
     pub duration_ms: u64,
-    /// Whether the cluster starts at the first format level.
-    pub start_at_first_level: bool,
+    /// Whether the cluster starts at the lowest format level that serves.
+    pub start_at_lowest_level: bool,
     /// Whether nodes snapshot often and purge their logs, so that lagging nodes must catch up from a snapshot.
     pub small_logs: bool,
 }
@@ -53,7 +53,7 @@ impl FaultPlan {
     /// Returns a plan of the given duration with no faults.
     #[must_use]
     pub fn empty(duration: Duration) -> Self {
-        Self { steps: Vec::new(), duration_ms: to_millis(duration), start_at_first_level: false, small_logs: false }
+        Self { steps: Vec::new(), duration_ms: to_millis(duration), start_at_lowest_level: false, small_logs: false }
     }
 
     /// Generates a plan of the given duration from the faults that `is_allowed` accepts.
@@ -88,7 +88,7 @@ impl FaultPlan {
                 duration_ms: random.random_range(shortest..=longest.min(remaining_ms.max(shortest))),
                 seed: random.random(),
             };
-            plan.start_at_first_level |= step.fault == NemesisFault::LevelRaise;
+            plan.start_at_lowest_level |= step.fault == NemesisFault::LevelRaise;
             // Assume that the planned cell will be hit, as will the other phases unless the fault is instantaneous.
             for phase in Phase::ALL {
                 if phase == cell.phase || !cell.fault.is_instantaneous() {

@@ -37,7 +37,7 @@ pub(super) async fn run_rollback_scenario(
     let mut scenario = DataRollbackScenario { testbed, audit, wall_clocks_were_correct, violations: Vec::new() };
     scenario.start_nodes(&all).await?;
     scenario.check_convergence().await?;
-    // The run may have started at the first format level, so raise the level now.
+    // The run may have started at a lower format level, so raise the level now.
     scenario.testbed.target.raise_level(&scenario.testbed.node_specs()).await?;
     scenario.check_grants("before the copies").await?;
 

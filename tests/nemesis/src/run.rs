@@ -170,7 +170,7 @@ fn prepare_plan(target: &Arc<Target>, capabilities: &mut Capabilities, options: 
         capabilities.add(Capability::PowerCuts);
     }
     if options.workload == WorkloadKind::Tokens {
-        // Older format levels do not support access tokens.
+        // At level 8, a delayed change of access can undo a later one.
         capabilities.remove(Capability::FormatLevels);
     }
     capabilities.report_unsupported()?;

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use leasehold_client::{ClientOptions, Setting, SettingChange, SettingKind, TrackedPattern, change_setting};
+use leasehold_consensus::LEVEL_SERVING_MIN;
 use leasehold_consensus::storage::LogArchive;
 use leasehold_testkit::cluster::free_port;
 use leasehold_testkit::disk::Disk;
@@ -100,7 +101,6 @@ impl Testbed {
             locks: settings.locks,
             seed: settings.seed,
             dir: settings.dir.clone(),
-            sends_duplicates: !plan.start_at_first_level,
             uses_access_tokens: settings.workload == WorkloadKind::Tokens,
         };
         let client = |number| {
@@ -134,9 +134,7 @@ impl Testbed {
         }
         let formed = testbed.wait_for_convergence(&deadline).await;
         ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
-        if !plan.start_at_first_level {
-            track_contended_locks(&testbed.target, &specs).await?;
-        }
+        track_contended_locks(&testbed.target, &specs).await?;
         if settings.workload == WorkloadKind::Tokens {
             let (dir, clients) = (&settings.dir, settings.clients);
             testbed.principals = Some(ClientPrincipals::provision(&testbed.target, &specs, dir, clients).await?);
@@ -311,7 +309,7 @@ fn build_node(
 ) -> Result<NodeProcess> {
     let file = |extension: &str| settings.dir.join(format!("node-{}.{extension}", spec.id));
     let log_retention = if plan.small_logs { LogRetention::Short } else { LogRetention::Full };
-    let level_max = plan.start_at_first_level.then_some(1);
+    let level_max = plan.start_at_lowest_level.then_some(LEVEL_SERVING_MIN);
     let mut options = StartOptions { level_max, log_retention, ..StartOptions::default() };
     if capabilities.has(Capability::TestClock) {
         let clock = file("clock");

@@ -9,9 +9,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Result;
 use leasehold_client::{CancellationToken, ClientOptions};
 use leasehold_consensus::{LEVEL_MAX, Node, Tuning};
-use leasehold_state_machine::{
-    LEVEL_ACCESS_VERSIONS, LEVEL_HOLD_SEND_ORDER, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_RESEND_TRACKING,
-};
+use leasehold_state_machine::{LEVEL_ACCESS_VERSIONS, LEVEL_SERVING_MIN};
 use leasehold_testkit::checker::FinalNodeState;
 use leasehold_testkit::history::Recorder;
 use leasehold_testkit::workload::{WireRecorder, WorkloadOptions};
@@ -143,7 +141,7 @@ impl SimEnv<'_> {
         };
         // In some seeds one node simulates an older build. The cluster runs at the lowest format level among its nodes.
         let cluster_level =
-            if random.random_ratio(1, 4) { random.random_range(LEVEL_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
+            if random.random_ratio(1, 4) { random.random_range(LEVEL_SERVING_MIN..=LEVEL_MAX) } else { LEVEL_MAX };
         let cluster_level =
             options.format_level.unwrap_or(if options.forces_anonymous_clients() { LEVEL_MAX } else { cluster_level });
         env.all_nodes_at_max_level = cluster_level == LEVEL_MAX;
@@ -167,17 +165,12 @@ impl SimEnv<'_> {
             admin.add_hosts(&mut env.sim);
             env.access_admin = Some(admin);
         }
-        // The hold client has no access token, and lower format levels do not provide all guarantees of `Hold`.
-        if env.access_admin.is_none()
-            && options.format_level.map_or(cluster_level >= LEVEL_HOLD_SEND_ORDER, |level| level >= LEVEL_HOLDS)
-        {
+        // The hold client has no access token.
+        if env.access_admin.is_none() {
             env.add_hold_client(StdRng::seed_from_u64(!options.seed));
         }
         // WebSocket clients have no access tokens either. Odd seeds omit them, because they slow down the run.
-        if env.access_admin.is_none()
-            && cluster_level >= LEVEL_HOLD_SEND_ORDER
-            && (options.websocket || options.seed.is_multiple_of(2))
-        {
+        if env.access_admin.is_none() && (options.websocket || options.seed.is_multiple_of(2)) {
             let checker = HoldChecker::new(env.monitor.clone());
             let random = StdRng::seed_from_u64(options.seed.swap_bytes());
             websocket::add_hosts(&mut env.sim, random, &checker, &env.stop);
@@ -187,29 +180,28 @@ impl SimEnv<'_> {
         let mut workload = WorkloadOptions::new(options.seed);
         workload.lock_count = random.random_range(LOCK_COUNT_RANGE);
         workload.lock_prefix = by_owner::LOCK_PREFIX;
-        workload.sends_duplicates = cluster_level >= LEVEL_RESEND_TRACKING;
-        workload.sends_min_holds = cluster_level >= LEVEL_MIN_HOLD && options.includes_min_holds();
+        workload.sends_min_holds = options.includes_min_holds();
         workload.try_lock_observer = Some(Arc::new(ForwardedGrantCounter(env.monitor.clone())));
         for number in 0..options.clients {
             env.add_client(number, &workload, random);
         }
         if env.websocket_checker.is_none() {
-            env.add_owners_and_watches(cluster_level, workload.lock_count);
+            env.add_owners_and_watches(workload.lock_count);
         }
-        if env.access_admin.is_none() && cluster_level >= LEVEL_HOLD_SEND_ORDER && options.includes_mutex_clients() {
+        if env.access_admin.is_none() && options.includes_mutex_clients() {
             env.add_mutex_clients(workload.lock_count);
         }
         env
     }
 
     /// These clients are anonymous, so most of their calls fail while access tokens are required.
-    fn add_owners_and_watches(&mut self, format_level: u32, lock_count: u32) {
+    fn add_owners_and_watches(&mut self, lock_count: u32) {
         let mut random = StdRng::seed_from_u64(self.options.seed.swap_bytes());
         let owners = OwnerClients::new(self.monitor.clone(), lock_count);
-        owners.add_hosts(&mut self.sim, format_level, &mut random, &self.stop);
+        owners.add_hosts(&mut self.sim, &mut random, &self.stop);
         let watches = Watches::new(self.monitor.clone());
         watches.add_host(&mut self.sim, random.random(), self.stop.clone());
-        owners.add_closer(&mut self.sim, format_level, &mut random, &self.stop);
+        owners.add_closer(&mut self.sim, &mut random, &self.stop);
         self.api_hosts.extend(by_owner::HOSTS.into_iter().chain([watches::HOST_NAME]));
         self.owners_and_watches = Some((owners, watches));
     }

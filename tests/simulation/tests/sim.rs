@@ -190,19 +190,6 @@ fn high_latency_cluster_keeps_its_leader() {
     assert_eq!(summary["terms"], summary["seeds"], "each cluster had one leader: {summary}");
 }
 
-/// At format level 3, holds are applied as in older builds, which had the bugs listed below. The simulation includes
-/// the hold client only if it uses no access tokens, and few seeds show all of the bugs, so the test runs several.
-#[test]
-#[ignore = "slow: tests/run evidence sim-cases"]
-fn hold_violations_at_format_level_3_are_detected() {
-    let args = "--seed 13 --seeds 6 --once --clients 1 --fixed-members --only slow-disk --steps 15000 --level 3";
-    let (_, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();
-    let problems = violations_text(&summary);
-    for problem in ["newest TTL", "before the promised time", "an absent client", "the greatest send was ignored"] {
-        assert!(problems.contains(problem), "{problem}: {problems}");
-    }
-}
-
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn websocket_holds_keep_guarantees_under_faults() {
@@ -284,13 +271,12 @@ fn two_nodes_with_closed_ports_do_not_win_elections_in_turn() {
     }
 }
 
-/// Format level 1 has no shared locks. At distant sites, a check takes seconds.
+/// At distant sites, a check takes seconds.
 #[test]
 #[ignore = "slow: tests/run evidence sim-cases"]
 fn approval_counts_for_its_whole_time() {
     let distant = format!("--voters 5 --round-trip 300 --backlog none --ask can-stop-wait {NO_RANDOM_FAULTS} --once");
     for (args, case) in [
-        (format!("--seed 465 --level 1 {SHORT_RUN}"), "can-stop-wait no"),
         (format!("--seed 796 {SHORT_RUN}"), "can-stop-wait no"),
         (format!("--seed 4 {distant}"), "no near the end of an approval"),
     ] {

@@ -91,14 +91,9 @@ impl TestRun {
         permit: Option<SemaphorePermit<'static>>,
     ) -> Result<Self> {
         let seed = test_seed(test);
-        let is_old_build = options.binary.is_some();
         let cluster = Cluster::start(options).await?;
-        // A build without format level 3 cancels a grant when the client drops a hedged send of its request.
-        let hedges = !is_old_build
-            || cluster.status(1).await.is_some_and(|status| status.nodes.iter().any(|node| node.level_max >= 3));
         let recorder = Recorder::new();
-        let clients =
-            WorkloadOptions { pinned_client_per_endpoint: permit.is_none(), hedges, ..WorkloadOptions::new(seed) };
+        let clients = WorkloadOptions { pinned_client_per_endpoint: permit.is_none(), ..WorkloadOptions::new(seed) };
         let workload = Workload::start(&cluster.endpoints(), &clients, &recorder).await?;
         let run = Self { cluster, workload, recorder, name: format!("{program}-{test}"), seed, _permit: permit };
         run.wait_for_progress().await?;

@@ -71,13 +71,7 @@ pub struct WorkloadOptions {
     pub pinned_client_per_endpoint: bool,
     /// The seed for all random choices.
     pub seed: u64,
-    /// Whether raw gRPC clients resend identical requests, including the attempt number. Below format level 3 the log
-    /// cannot distinguish such duplicates: if the client drops one, the node that was serving it cancels the grant that
-    /// the client received through another.
-    pub sends_duplicates: bool,
-    /// Whether raw gRPC clients resend a request while an earlier send is still pending.
-    pub hedges: bool,
-    /// Whether clients request minimum holds, which needs format level 5.
+    /// Whether clients request minimum holds.
     pub sends_min_holds: bool,
     /// Receives the responses to the try-locks of raw gRPC clients.
     pub try_lock_observer: Option<Arc<dyn TryLockObserver>>,
@@ -98,8 +92,6 @@ impl WorkloadOptions {
             session_ttl: Duration::from_millis(1_500),
             pinned_client_per_endpoint: false,
             seed,
-            sends_duplicates: true,
-            hedges: true,
             sends_min_holds: false,
             try_lock_observer: None,
             external_resources: None,

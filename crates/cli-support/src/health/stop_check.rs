@@ -74,17 +74,12 @@ impl StopCheck {
         }
         let is_cut_off = status.leader.is_none() && node == status.node_id;
         self.cut_off_since = is_cut_off.then(|| self.cut_off_since.unwrap_or_else(|| self.options.clock.now()));
-        let updated = self.update_queue(node, is_claim, status.level).await;
+        let updated = self.update_queue(node, is_claim).await;
         let is_queued = updated.is_ok();
         let may_skip_queue = self.may_skip_queue(&status, self.options.clock.now());
         let stopping = match updated {
             Ok(stopping) => stopping,
             Err(_) if !is_claim || !is_voter => return Ok(alone),
-            Err(QueueError::Busy(other)) => {
-                let cause =
-                    format!("format level 1 allows one approval at a time, and that of node {other} still counts");
-                return Ok((Verdict::NeededForQuorum, format!("node {node} cannot stop yet: {cause}")));
-            }
             Err(_) if may_skip_queue => StoppingNodes::default(),
             Err(QueueError::Unavailable(reason)) => {
                 let causes =
@@ -141,10 +136,10 @@ impl StopCheck {
         }
     }
 
-    async fn update_queue(&mut self, node: u64, is_claim: bool, level: u32) -> Result<StoppingNodes, QueueError> {
+    async fn update_queue(&mut self, node: u64, is_claim: bool) -> Result<StoppingNodes, QueueError> {
         self.queue_rejection = None;
         if self.reserves {
-            match self.queue.enter(node, is_claim, level).await {
+            match self.queue.enter(node, is_claim).await {
                 // A stop hook that may only read must still wait for the approvals of others.
                 Err(QueueError::Rejected(reason)) => self.queue_rejection = Some(reason),
                 entered => entered?,

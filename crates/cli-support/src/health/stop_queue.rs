@@ -4,8 +4,6 @@
 //! All commands hold the same lock in shared mode, and the fencing tokens determine the order. A command approves a stop
 //! only while its entry is a claim, and every later command counts that claim whatever becomes of the node. A
 //! successful command lets its claim expire, so that it also covers the time until the node has stopped.
-//!
-//! Format level 1 has no shared locks. There a claim holds the lock exclusively, and waiting commands have no entry.
 
 use std::time::Duration;
 
@@ -33,8 +31,6 @@ pub(super) enum QueueError {
     /// The cluster does not let this client use the queue, for example because of its role or a limit.
     Rejected(String),
     Unavailable(String),
-    /// The node with this id has an exclusive claim, which keeps others out of the queue.
-    Busy(u64),
 }
 
 impl From<Error> for QueueError {
@@ -68,33 +64,21 @@ impl StopQueue {
     }
 
     /// Renews this command's entry. If it has none of this kind, it takes the last position.
-    pub(super) async fn enter(&mut self, node: u64, is_claim: bool, level: u32) -> Result<(), QueueError> {
+    pub(super) async fn enter(&mut self, node: u64, is_claim: bool) -> Result<(), QueueError> {
         with_timeout(WRITE_TIMEOUT, async {
             let client = self.connect().await?;
             if self.entry.as_ref().is_some_and(|(_, was_claim)| *was_claim == is_claim) && self.renew().await? {
                 return Ok(());
             }
             self.leave().await;
-            let mode = match (level, is_claim) {
-                (2.., _) => LockMode::Shared,
-                (_, true) => LockMode::Exclusive,
-                (_, false) => return Ok(()),
+            let request = client.raw([LockSpec { name: LOCK_NAME.to_owned(), mode: LockMode::Shared }]);
+            let acquisition = request.ttl(RESERVATION_TTL).owner(owner(node, is_claim)).run(Wait::Try).await?;
+            let Acquisition::Acquired(grant) = acquisition else {
+                let reason = format!("another client holds the lock {LOCK_NAME:?} in the namespace {NAMESPACE:?}");
+                return Err(QueueError::Rejected(reason));
             };
-            let request = client.raw([LockSpec { name: LOCK_NAME.to_owned(), mode }]);
-            let holders = match request.ttl(RESERVATION_TTL).owner(owner(node, is_claim)).run(Wait::Try).await? {
-                Acquisition::Acquired(grant) => {
-                    self.entry = Some((grant, is_claim));
-                    return Ok(());
-                }
-                Acquisition::Busy(busy) => busy.holders,
-                Acquisition::TimedOut | Acquisition::Deadlock(_) => Vec::new(),
-            };
-            Err(match holders.iter().find_map(|holder| parse_owner(&holder.owner)) {
-                Some((other, _)) => QueueError::Busy(other),
-                None => QueueError::Rejected(format!(
-                    "another client holds the lock {LOCK_NAME:?} in the namespace {NAMESPACE:?}"
-                )),
-            })
+            self.entry = Some((grant, is_claim));
+            Ok(())
         })
         .await
     }

@@ -43,7 +43,7 @@ pub async fn access(options: &ClientOptions) -> Result<ListAccessResponse, Error
     }
 }
 
-/// Returns the locks that a principal holds in all namespaces, oldest first. Older nodes do not support this call.
+/// Returns the locks that a principal holds in all namespaces, oldest first.
 pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result<Vec<PrincipalLock>, Error> {
     let (mut locks, mut page_token) = (Vec::new(), String::new());
     loop {
@@ -65,7 +65,7 @@ pub async fn passwordless_namespaces(options: &ClientOptions) -> Result<Vec<Stri
     Ok(default_if_unsupported(call_with_failover(options, CallKind::Read, call).await)?.namespaces)
 }
 
-/// Changes access rights, and returns the resulting entry, if any. Requires format level 3. If the outcome is unknown,
+/// Changes access rights, and returns the resulting entry, if any. If the outcome is unknown,
 /// it is safe to repeat the change. Endpoints are tried in turn until one responds.
 ///
 /// From format level 9 on, an attempt that the network delays cannot undo a later change.

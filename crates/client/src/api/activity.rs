@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::options::ClientOptions;
 
 /// Returns the tracked locks of `namespace`, or of all namespaces that the client may read, each with its last `runs`
-/// grants (at most 10). Older nodes do not support this call.
+/// grants (at most 10).
 pub async fn tracked_locks(
     options: &ClientOptions,
     namespace: Option<&str>,
@@ -29,14 +29,14 @@ pub async fn metrics_labels(options: &ClientOptions, namespace: Option<&str>) ->
     Ok(default_if_unsupported(call_cluster_service(options, CallKind::Read, call).await)?.labels)
 }
 
-/// Returns where each node's time went in the last 10 to 20 s. Older nodes do not support this call.
+/// Returns where each node's time went in the last 10 to 20 s.
 pub async fn latency(options: &ClientOptions) -> Result<LatencyResponse, Error> {
     let call = |mut node: ClusterClient| async move { node.latency(LatencyRequest {}).await };
     call_cluster_service(options, CallKind::Read, call).await
 }
 
 /// Returns the `limit` busiest locks, namespaces and principals of the last minute, in `namespace` or in all namespaces
-/// that the client may read. Older nodes do not support this call.
+/// that the client may read.
 pub async fn top(options: &ClientOptions, namespace: Option<&str>, limit: u32) -> Result<TopResponse, Error> {
     let request = &TopRequest { namespace: namespace.unwrap_or_default().to_owned(), limit };
     let call = |mut node: ClusterClient| async move { node.top(request.clone()).await };

@@ -143,7 +143,7 @@ pub async fn limits(options: &ClientOptions, namespace: Option<&str>) -> Result<
 }
 
 /// Changes the limits of a namespace or, without a namespace, the limits shared by all namespaces. Limits that are not
-/// in `changes` keep their values. Requires format level 3.
+/// in `changes` keep their values.
 pub async fn set_limits(
     options: &ClientOptions,
     namespace: Option<&str>,
@@ -154,13 +154,13 @@ pub async fn set_limits(
     call_cluster_service(options, CallKind::Idempotent, call).await
 }
 
-/// Returns the replicated settings of the namespaces that the client may read. Older nodes do not support this call.
+/// Returns the replicated settings of the namespaces that the client may read.
 pub async fn settings(options: &ClientOptions) -> Result<Vec<Setting>, Error> {
     let call = |mut node: ClusterClient| async move { node.list_settings(ListSettingsRequest {}).await };
     Ok(call_cluster_service(options, CallKind::Read, call).await?.settings)
 }
 
-/// Adds or removes a replicated setting, and returns it with its previous value. Requires format level 5.
+/// Adds or removes a replicated setting, and returns it with its previous value.
 pub async fn change_setting(options: &ClientOptions, change: Change) -> Result<ChangeSettingResponse, Error> {
     let request = &ChangeSettingRequest { change: Some(change) };
     let call = |mut node: ClusterClient| async move { node.change_setting(request.clone()).await };
@@ -168,20 +168,19 @@ pub async fn change_setting(options: &ClientOptions, change: Change) -> Result<C
 }
 
 /// Returns the records of moves from and to a Redis. If `stale` is set, the node responds from its own state, which may
-/// lag. Older nodes do not support this call.
+/// lag.
 pub async fn redis_moves(options: &ClientOptions, stale: bool) -> Result<ListRedisMovesResponse, Error> {
     let call = |mut node: ClusterClient| async move { node.list_redis_moves(ListRedisMovesRequest { stale }).await };
     call_cluster_service(options, CallKind::Read, call).await
 }
 
-/// Replaces the record of a move, without checking the Redis. Requires format level 7.
+/// Replaces the record of a move, without checking the Redis.
 pub async fn set_redis_move(options: &ClientOptions, request: &SetRedisMoveRequest) -> Result<(), Error> {
     let call = |mut node: ClusterClient| async move { node.set_redis_move(request.clone()).await };
     call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)
 }
 
-/// Like [`set_redis_move`], for an open record that names the cluster. A restore then leaves it open. Requires format
-/// level 8.
+/// Like [`set_redis_move`], for an open record that names the cluster. A restore then leaves it open.
 pub async fn finish_redis_move(options: &ClientOptions, request: &SetRedisMoveRequest) -> Result<(), Error> {
     let call = |mut node: ClusterClient| async move { node.finish_redis_move(request.clone()).await };
     call_cluster_service(options, CallKind::Idempotent, call).await.map(drop)

@@ -205,7 +205,7 @@ impl Guard<Shared> {
 
 impl Guard<Permits> {
     /// Returns the number of the permit, from 0 to the limit minus 1: the lowest that was free when it was granted. No
-    /// other holder has the same slot. Returns `None` for a grant of several permits, and below format level 5.
+    /// other holder has the same slot. Returns `None` for a grant of several permits.
     #[must_use]
     pub fn slot(&self) -> Option<u32> {
         self.core.grants.slots.get(self.name())

@@ -99,7 +99,7 @@ impl MultiGuard {
     }
 
     /// Sets the exit status that is sent when the guard is released or dropped. The history of the locks records 0
-    /// as a success, and any other value as a failure. The cluster ignores it below format level 6, and 0 below level 9.
+    /// as a success, and any other value as a failure. The cluster ignores 0 below format level 9.
     ///
     /// It replaces [the status of a dropped guard](crate::Guard#exit-status). To report an early return with `?`, set 1
     /// before the work, and 0 after it. If a lock is already lost or past its maximum hold, 0 is recorded as 76.

@@ -66,8 +66,7 @@ macro_rules! common_setters {
         /// reserves its lock (or its permits and slot) for the remainder. No client can acquire it meanwhile, including
         /// this one. Releasing does not wait, and a force-release overrides the minimum.
         ///
-        /// The minimum must not exceed the cluster's `ttl-max`, and needs format level 5. The grant cannot be upgraded
-        /// or downgraded.
+        /// The minimum must not exceed the cluster's `ttl-max`. The grant cannot be upgraded or downgraded.
         pub fn min_hold(mut self, min_hold: Duration) -> Self {
             self.builder.spec.min_hold_ms = $crate::api::setters::millis_or_zero(min_hold);
             self

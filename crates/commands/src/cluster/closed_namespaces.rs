@@ -4,9 +4,6 @@ use leasehold_cli_support::output::sanitize;
 use leasehold_client::{ClientOptions, OwningSide, StatusResponse, redis_moves};
 use serde::Serialize;
 
-/// The format level from which a namespace can be closed.
-const LEVEL_MIN: u32 = 7;
-
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 enum Owner {
@@ -28,9 +25,6 @@ impl ClosedNamespace {
     /// Reads the state of one node, because the status must also work without a quorum. Returns `None` if that fails,
     /// or if the client lacks a token and therefore got a reduced status.
     pub(super) async fn list(options: &ClientOptions, status: &StatusResponse) -> Option<Vec<Self>> {
-        if status.level < LEVEL_MIN {
-            return (status.level > 0).then(Vec::new);
-        }
         // The status shows which nodes respond.
         let is_down = |address: &String| status.nodes.iter().any(|node| !node.up && node.address == *address);
         let mut options = options.clone();

@@ -34,8 +34,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest TTL of the session while this process waits for its locks. If it is killed in the queue, it can still be
 /// granted them, and then blocks them until its session expires. Every cluster accepts this TTL.
 const WAITING_TTL_MAX: Duration = Duration::from_secs(30);
-/// The error reason returned if the cluster's format level is too low.
-const LEVEL_TOO_LOW: &str = "LEVEL_TOO_LOW";
 
 #[derive(Debug, clap::Args)]
 pub struct LockArgs {
@@ -181,15 +179,7 @@ async fn acquire_locks(client: &Client, job: &mut LockJob) -> Result<Option<Mult
         }
         return send_acquire(client, job, request).await;
     }
-    match acquire_under_own_session(client, job).await {
-        // During an upgrade, the cluster may not support sessions yet. Fall back to a dedicated lease.
-        Err(Error::Refused { reason, .. })
-            if reason == LEVEL_TOO_LOW && job.min_hold.is_none_or(|min| min.is_zero()) =>
-        {
-            send_acquire(client, job, client.locks(locks).own_lease().ttl(job.ttl)).await
-        }
-        result => result,
-    }
+    acquire_under_own_session(client, job).await
 }
 
 async fn acquire_under_own_session(client: &Client, job: &LockJob) -> Result<Option<MultiGuard>, Error> {

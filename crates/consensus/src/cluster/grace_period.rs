@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_state_machine::{Command, LEVEL_RAISE_COUNTERS, Operation, RaiseCounters, codec, describe_grace_period};
+use leasehold_state_machine::{Command, LEVEL_SERVING_MIN, Operation, RaiseCounters, codec, describe_grace_period};
 use tokio::sync::oneshot;
 
 use crate::apply::published::PublishedState;
@@ -54,11 +54,12 @@ impl GracePeriodMonitor {
 
     fn can_end_grace_period(&self) -> bool {
         let is_stable = self.changer.committed_membership().is_some_and(|committed| !is_joint(committed.membership()));
-        is_stable && missing_voters(&self.raft, &self.transport.address_book).is_empty()
+        let serves = self.published.current_level() >= LEVEL_SERVING_MIN;
+        serves && is_stable && missing_voters(&self.raft, &self.transport.address_book).is_empty()
     }
 
     async fn end_grace_period(&self) {
-        if self.published.current_level() >= LEVEL_RAISE_COUNTERS && !self.raise_counters().await {
+        if !self.raise_counters().await {
             return;
         }
         self.propose(Operation::EndGracePeriod).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::{ClusterId, LEVEL_ACCESS, LEVEL_RESTORE};
+use leasehold_state_machine::{ClusterId, LEVEL_SERVING_MIN};
 use tonic::Code;
 
 use crate::cluster::bootstrap::Bootstrap;
@@ -214,17 +214,14 @@ impl Bootstrap {
     }
 
     fn check_levels(&self, restore: Option<&RestoreOptions>, peers: &PeerResponses) -> Result<(), String> {
-        let (level, purpose) = match restore {
-            Some(restore) => (restore.backup.as_ref().map_or(LEVEL_RESTORE, Backup::required_level), "this restore"),
-            None if self.options.bootstrap_requires_tokens => (LEVEL_ACCESS, "requiring access tokens"),
-            None => return Ok(()),
-        };
-        let too_old = |node, level| format!("node {node} is too old: {purpose} needs format level {level}. Upgrade it");
-        if self.options.level_max < level {
-            return Err(too_old(self.options.node_id, level));
+        let too_old =
+            |node, level| format!("node {node} is too old: the cluster needs format level {level}. Upgrade it");
+        let backup = restore.and_then(|restore| restore.backup.as_ref());
+        if let Some(backup) = backup.filter(|backup| backup.level > self.options.level_max) {
+            return Err(too_old(self.options.node_id, backup.level));
         }
         // A restored cluster starts on this node alone, at its highest level. An older peer could never join.
-        let level = if restore.is_some() { self.options.level_max } else { level };
+        let level = if restore.is_some() { self.options.level_max } else { LEVEL_SERVING_MIN };
         peers.iter().find(|(_, peer)| peer.level_max < level).map_or(Ok(()), |(node, _)| Err(too_old(*node, level)))
     }
 }

@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_state_machine::{
-    BootstrapCluster, ChangeAccess, ChangeSetting, ClusterId, Command, LEVEL_DAPR_APP_IDS, LEVEL_PATTERN_STATES,
-    LEVEL_RAISE_COUNTERS, Limits, Operation, Principal, RAISED_COUNTER_MAX, RestoreCluster, Setting, codec,
+    BootstrapCluster, ChangeAccess, ChangeSetting, ClusterId, Command, LEVEL_DAPR_APP_IDS, Limits, Operation,
+    Principal, RAISED_COUNTER_MAX, RestoreCluster, Setting, codec,
 };
 
 use crate::apply::published::PublishedState;
@@ -135,7 +135,7 @@ fn build_operation(
         return Ok(Operation::Bootstrap(BootstrapCluster { cluster, counter_start, limits, level }));
     };
     let backup = restore.backup.as_ref();
-    let counter_start = provisional_counter(backup).filter(|_| level >= LEVEL_RAISE_COUNTERS).unwrap_or(counter_start);
+    let counter_start = provisional_counter(backup).unwrap_or(counter_start);
     let limits = backup.map(|backup| backup.limits.clone()).unwrap_or_default();
     let grace_period = restore.grace_period.unwrap_or_else(|| {
         let ttl_max = backup.map_or(Duration::from_millis(limits.ttl_ms_max), |backup| backup.ttl_max());
@@ -159,10 +159,7 @@ fn build_operation(
         access_entries: backup.map(|backup| backup.principals.clone()).unwrap_or_default(),
         token_required: backup.is_some_and(|backup| backup.access_required),
         settings,
-        pattern_states: backup
-            .filter(|_| level >= LEVEL_PATTERN_STATES)
-            .map(|backup| backup.pattern_states.clone())
-            .unwrap_or_default(),
+        pattern_states: backup.map(|backup| backup.pattern_states.clone()).unwrap_or_default(),
         redis_moves: backup.map(|backup| backup.redis_moves.clone()).unwrap_or_default(),
     }))
 }
@@ -265,16 +262,6 @@ mod tests {
         };
         assert_eq!(ahead.bootstrap.counter_start, next_number + (10 << 20), "the offset is applied at bootstrap");
         assert_eq!((restored.bootstrap.limits.leases_max, restored.replaced_clusters.len()), (7, 1));
-    }
-
-    #[test]
-    fn pattern_states_are_restored_only_by_nodes_that_support_them() {
-        let backup = Backup { pattern_states: vec![Default::default()], ..sample_backup() };
-        let restore = RestoreOptions { backup: Some(backup), grace_period: None };
-        let required_level = |level| {
-            build_operation(Some(&restore), ClusterId(5), EARLIEST_VALID_TIME, level, 0).unwrap().required_level()
-        };
-        assert_eq!([5, 6].map(required_level), [3, LEVEL_PATTERN_STATES]);
     }
 
     fn sample_backup() -> Backup {

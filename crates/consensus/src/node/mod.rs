@@ -17,6 +17,7 @@ mod peer_service;
 pub(crate) mod raise_level;
 mod redis_nodes;
 mod remove_node;
+mod serving_level;
 mod shorten_grace_period;
 mod start;
 pub(crate) mod status;
@@ -255,7 +256,7 @@ impl Node {
         }
         // A joining node may already be receiving the log, but is not a voter yet. Operators wait for it to be ready
         // before they move on to the next node.
-        if let Some(reason) = instance.joining_reason() {
+        if let Some(reason) = instance.joining_reason().or_else(|| instance.old_level_reason()) {
             return Readiness::Unavailable(reason);
         }
         if let Some(reason) = instance.awaiting_init_reason().or_else(|| instance.stall_reason()) {
@@ -319,7 +320,8 @@ impl Node {
         let leader = *instance.known_leader.node_number().borrow();
         let (members, health) = instance.query_health().await;
         let membership_state = instance.current_membership_state();
-        let restriction = instance.grace_period_reason().or_else(|| instance.no_grants_reason());
+        let restriction = instance.old_level_reason().or_else(|| instance.grace_period_reason());
+        let restriction = restriction.or_else(|| instance.no_grants_reason());
         let foreign_nodes = instance.integrity.state().foreign_cluster.describe();
         // Advice about the number of nodes would be misleading while some have yet to join.
         let advice =

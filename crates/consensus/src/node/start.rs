@@ -221,8 +221,8 @@ impl RaftInstance {
     }
 }
 
-/// Returns the clock from which the upper bits of terms are derived. It is used only at format level 4 and above,
-/// because older builds would show those bits to users as part of the term.
+/// Returns the clock from which the upper bits of terms are derived. It is used only at format level 4 and above, so
+/// not before the bootstrap, and not while a cluster of an older level still waits for its raise.
 fn term_clock(published: Arc<PublishedState>, transport: Arc<Transport>) -> term::TermClock {
     Arc::new(move |last| {
         let is_enabled = published.current_level() >= LEVEL_RAISE_COUNTERS;

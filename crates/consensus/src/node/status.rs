@@ -106,8 +106,8 @@ pub enum Readiness {
     /// The node serves renewals and releases but grants no new locks, because a node in its `--peers` belongs to
     /// another cluster.
     NoNewGrants(String),
-    /// The node will not serve requests for some time, because it is joining or the cluster is in the grace period
-    /// after a restore. The message gives the reason.
+    /// The node will not serve requests for some time, because it is joining, or the cluster is of an old format level
+    /// or in the grace period after a restore. The message gives the reason.
     Unavailable(String),
 }
 

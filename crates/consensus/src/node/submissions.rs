@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use leasehold_state_machine::{Operation, Principal};
+use leasehold_state_machine::{LEVEL_SERVING_MIN, Operation, Principal};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, Sleep};
 
@@ -86,7 +86,7 @@ impl<T: Send + 'static> SubmitPipeline<T> {
     pub fn submit(&mut self, tag: T, principal: Option<Principal>, operation: Operation, deadline: Instant) {
         let instance = self.node.instance();
         let leader = *self.leader.borrow();
-        let is_allowed = operation.required_level() <= instance.published.current_level()
+        let is_allowed = operation.required_level().max(LEVEL_SERVING_MIN) <= instance.published.current_level()
             && self.node.state().check_submission(principal.as_ref(), &operation).is_ok();
         let (Some(leader), true) = (leader, is_allowed) else {
             return self.submit_slow_path(tag, principal, operation, deadline);

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use leasehold_state_machine::{
-    CALL_MS_MAX, Command, DenialReason, LEVEL_REDIS_MOVES, LOG_TIME_STEP_MS_MAX, LogTime, Operation, Outcome,
+    CALL_MS_MAX, Command, DenialReason, LEVEL_SERVING_MIN, LOG_TIME_STEP_MS_MAX, LogTime, Operation, Outcome,
     Principal, RedisSender, Rejection, codec,
 };
 use tokio::sync::{oneshot, watch};
@@ -72,7 +72,7 @@ impl Node {
         // if they do not hold the operation.
         let command = self.instance.encode_command(sender, operation, deadline);
         async move {
-            if required_level > self.instance.published.current_level()
+            if required_level.max(LEVEL_SERVING_MIN) > self.instance.published.current_level()
                 && let Some(rejection) = Box::pin(self.check_level(required_level, deadline)).await?
             {
                 return Ok(SubmitOutcome::Certain(Outcome::Rejected(rejection)));
@@ -85,11 +85,14 @@ impl Node {
         }
     }
 
-    /// Rejects an operation that requires a higher format level than the cluster has. This node may not have applied a
-    /// recent level change, so it catches up first.
+    /// Rejects an operation that requires a higher format level than the cluster has, and any operation at a level
+    /// that does not serve. This node may not have applied a recent level change, so it catches up first.
     async fn check_level(&self, required_level: u32, deadline: Instant) -> Result<Option<Rejection>, SubmitError> {
         let published = &self.instance.published;
         self.wait_for_catch_up(deadline).await?;
+        if let Some(reason) = self.instance.old_level_reason() {
+            return Err(SubmitError::NotReady { reason });
+        }
         let level = published.current_level();
         if required_level <= level {
             Ok(None)
@@ -193,8 +196,7 @@ impl RaftInstance {
             _ => Some(now.plus_ms(LOG_TIME_STEP_MS_MAX + remaining_ms)),
         };
         let principal = sender.principal.map(|principal| principal.to_text());
-        let redis_sender = sender.redis.filter(|_| self.published.current_level() >= LEVEL_REDIS_MOVES);
-        let command = codec::encode_command(&Command { principal, not_after, operation, redis_sender });
+        let command = codec::encode_command(&Command { principal, not_after, operation, redis_sender: sender.redis });
         if command.len() > COMMAND_BYTES_MAX {
             return Err(SubmitError::TooLarge { bytes: command.len(), max: COMMAND_BYTES_MAX });
         }

@@ -6,7 +6,7 @@ use futures_util::FutureExt as _;
 use leasehold_platform::net::Listener;
 use openraft::async_runtime::WatchReceiver as _;
 
-use super::RaftInstance;
+use super::{Node, RaftInstance};
 use crate::cluster::admission::Admission;
 use crate::cluster::bootstrap::BootstrapOutcome;
 use crate::cluster::grace_period::GracePeriodMonitor;
@@ -104,6 +104,7 @@ impl RaftInstance {
             stale_peers::log_stale_peers(&node.leadership, &node.transport.address_book.configured_nodes()).await;
         });
         self.spawn_until_stopped(Self::stop_on_removal);
+        self.spawn_until_stopped(|instance| Node { instance }.raise_to_serving_level());
         self.spawn_until_stopped(|node| async move {
             node.transport.address_book.run_discovery(|| membership::peers(&node.raft), &node.transport).await;
         });

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
 use leasehold_state_machine::{
-    AccessEntry, ClusterId, LEVEL_RESTORE, LEVEL_SETTINGS, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove,
+    AccessEntry, ClusterId, LEVEL_SETTINGS, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove,
     ReplacedCluster, Role, Setting, StateMachine, TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
@@ -166,11 +166,6 @@ struct VersionProbe {
 }
 
 impl Backup {
-    /// Returns the format level that a node must support to restore this backup.
-    pub(crate) fn required_level(&self) -> u32 {
-        self.level.max(LEVEL_RESTORE)
-    }
-
     /// Creates a backup of `state`. `addresses` lists every address that the nodes have used. Returns `None` if the
     /// cluster has not been bootstrapped.
     pub(crate) fn from_state(

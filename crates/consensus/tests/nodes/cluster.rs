@@ -467,7 +467,6 @@ impl Cluster {
     }
 }
 
-/// Returns an operation that needs format level 2.
 pub(crate) fn open_session() -> Operation {
     Operation::OpenSession(OpenSession {
         session: LeaseId(1 << 100),

@@ -5,12 +5,25 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{LevelChange, RaiseLevelError, StartError, StopReason, SubmitError, Tuning};
-use leasehold_state_machine::{LEVEL_MAX, LEVEL_MIN, Operation, Outcome, Rejection, SetLevel};
+use leasehold_state_machine::{
+    ChangeSetting, LEVEL_MAX, LEVEL_SERVING_MIN, Operation, Outcome, Rejection, SetLevel, Setting,
+};
 
 use crate::cluster::{Cluster, TIMEOUT, applied_index, is_held_with_token, open_session};
 
 async fn raise_level(cluster: &Cluster, via: u64, level: Option<u32>) -> Result<LevelChange, RaiseLevelError> {
     cluster.nodes[&via].raise_level(level, deadline_after(TIMEOUT)).await
+}
+
+/// Returns an operation that needs the highest level.
+fn newest_operation() -> Operation {
+    let operation = Operation::ChangeSetting(ChangeSetting::Set(Setting::DaprAppIdRequired));
+    assert_eq!(operation.required_level(), LEVEL_MAX);
+    operation
+}
+
+fn needs_highest_level() -> String {
+    format!("needs format level {LEVEL_MAX}")
 }
 
 fn format_level(cluster: &Cluster, node: u64) -> u32 {
@@ -24,7 +37,7 @@ async fn new_cluster_starts_at_highest_supported_level() {
     cluster.wait_for_catch_up().await;
     for node in 1..=3 {
         assert_eq!(format_level(&cluster, node), LEVEL_MAX);
-        assert!(!matches!(cluster.submit(node, open_session()).await.unwrap(), Outcome::Rejected(_)));
+        assert!(!matches!(cluster.submit(node, newest_operation()).await.unwrap(), Outcome::Rejected(_)));
     }
     let status = cluster.nodes[&2].status().await;
     assert_eq!((status.level, status.nodes[0].level_max), (LEVEL_MAX, LEVEL_MAX));
@@ -32,20 +45,24 @@ async fn new_cluster_starts_at_highest_supported_level() {
 
 #[tokio::test]
 async fn oldest_member_caps_level_until_upgraded() {
-    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(2, LEVEL_MIN)]).await;
+    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(2, LEVEL_SERVING_MIN)]).await;
     cluster.acquire(1, "founded").await;
     cluster.wait_for_catch_up().await;
     for node in 1..=3 {
-        assert_eq!(format_level(&cluster, node), LEVEL_MIN);
+        assert_eq!(format_level(&cluster, node), LEVEL_SERVING_MIN);
         let before = applied_index(&cluster.nodes[&node]);
-        let rejected = cluster.submit(node, open_session()).await;
-        assert_eq!(rejected, Err(SubmitError::LevelTooLow { needed: 2, level: LEVEL_MIN }), "through node {node}");
+        let rejected = cluster.submit(node, newest_operation()).await;
+        assert_eq!(
+            rejected,
+            Err(SubmitError::LevelTooLow { needed: LEVEL_MAX, level: LEVEL_SERVING_MIN }),
+            "through node {node}"
+        );
         assert_eq!(applied_index(&cluster.nodes[&node]), before, "nothing reached the log");
     }
-    let unsupported = RaiseLevelError::Unsupported { level: 2, members: vec![(2, LEVEL_MIN)] };
-    assert_eq!(raise_level(&cluster, 3, Some(2)).await, Err(unsupported));
+    let unsupported = RaiseLevelError::Unsupported { level: LEVEL_MAX, members: vec![(2, LEVEL_SERVING_MIN)] };
+    assert_eq!(raise_level(&cluster, 3, Some(LEVEL_MAX)).await, Err(unsupported));
     let highest_supported = raise_level(&cluster, 3, None).await;
-    assert_eq!(highest_supported, Ok(LevelChange { level: LEVEL_MIN, previous_level: LEVEL_MIN }));
+    assert_eq!(highest_supported, Ok(LevelChange { level: LEVEL_SERVING_MIN, previous_level: LEVEL_SERVING_MIN }));
 
     cluster.stop(2).await;
     assert_eq!(raise_level(&cluster, 1, None).await, Err(RaiseLevelError::Unreachable { unreachable: vec![2] }));
@@ -54,7 +71,10 @@ async fn oldest_member_caps_level_until_upgraded() {
     let status = cluster.nodes[&1].status().await;
     assert!(status.nodes.iter().all(|node| node.level_max == LEVEL_MAX), "{status:?}");
 
-    assert_eq!(raise_level(&cluster, 2, None).await, Ok(LevelChange { level: LEVEL_MAX, previous_level: LEVEL_MIN }));
+    assert_eq!(
+        raise_level(&cluster, 2, None).await,
+        Ok(LevelChange { level: LEVEL_MAX, previous_level: LEVEL_SERVING_MIN })
+    );
     assert_eq!(
         raise_level(&cluster, 3, None).await,
         Ok(LevelChange { level: LEVEL_MAX, previous_level: LEVEL_MAX }),
@@ -66,20 +86,20 @@ async fn oldest_member_caps_level_until_upgraded() {
     );
     // The new level is usable immediately through every node, even one that has not applied the change yet.
     for node in 1..=3 {
-        let outcome = cluster.submit(node, open_session()).await.unwrap();
+        let outcome = cluster.submit(node, newest_operation()).await.unwrap();
         assert!(!matches!(outcome, Outcome::Rejected(_)), "through node {node}: {outcome:?}");
     }
 }
 
 /// Raises the level without checking that the members support it, which a real node never does.
 async fn force_raise_level(cluster: &Cluster, via: u64) {
-    let outcome = cluster.submit(via, Operation::SetLevel(SetLevel { level: 2 })).await.unwrap();
+    let outcome = cluster.submit(via, Operation::SetLevel(SetLevel { level: LEVEL_MAX })).await.unwrap();
     assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
 }
 
 #[tokio::test]
 async fn node_stops_before_applying_unsupported_level() {
-    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(3, LEVEL_MIN)]).await;
+    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &[(3, LEVEL_SERVING_MIN)]).await;
     let token = cluster.acquire(1, "held").await;
     cluster.wait_for_catch_up().await;
     let old_node = cluster.nodes[&3].clone();
@@ -88,9 +108,9 @@ async fn node_stops_before_applying_unsupported_level() {
         StopReason::UnsupportedLevel(text) => text,
         other => panic!("{other:?}"),
     };
-    assert!(text.contains("needs format level 2") && text.contains("supports level 1"), "{text}");
-    assert!(text.contains("a Leasehold release that supports level 2"), "{text}");
-    assert_eq!(old_node.state().level(), LEVEL_MIN, "its state predates the entry");
+    assert!(text.contains(&needs_highest_level()) && text.contains("supports level 8"), "{text}");
+    assert!(text.contains(&format!("a Leasehold release that supports level {LEVEL_MAX}")), "{text}");
+    assert_eq!(old_node.state().level(), LEVEL_SERVING_MIN, "its state predates the entry");
     assert!(is_held_with_token(&old_node, "held", token));
     let others = cluster.acquire(1, "others go on").await;
     assert!(matches!(cluster.submit(2, open_session()).await, Ok(outcome) if !matches!(outcome, Outcome::Rejected(_))));
@@ -106,13 +126,13 @@ async fn node_stops_before_applying_unsupported_level() {
             other => panic!("{other:?}"),
         },
     };
-    assert!(again.contains("needs format level 2"), "{again}");
+    assert!(again.contains(&needs_highest_level()), "{again}");
 
     cluster.level_max.clear();
     cluster.restart(3).await;
     let last = cluster.acquire(3, "it follows again").await;
     cluster.wait_for_catch_up().await;
-    assert_eq!(format_level(&cluster, 3), 2);
+    assert_eq!(format_level(&cluster, 3), LEVEL_MAX);
     for (name, token) in [("held", token), ("others go on", others), ("it follows again", last)] {
         assert!(is_held_with_token(&cluster.nodes[&3], name, token), "{name}");
     }
@@ -124,14 +144,11 @@ async fn data_dir_of_higher_level_is_rejected_and_left_intact() {
     let token = cluster.acquire(1, "held").await;
     // Stopping writes a final checkpoint at the cluster's level.
     cluster.stop(1).await;
-    cluster.level_max.insert(1, LEVEL_MIN);
+    cluster.level_max.insert(1, LEVEL_SERVING_MIN);
     for _ in 0..2 {
         match cluster.try_restart(1).await {
             Err(StartError::UnsupportedLevel(text)) => {
-                assert!(
-                    text.contains("checkpoint") && text.contains(&format!("needs format level {LEVEL_MAX}")),
-                    "{text}"
-                );
+                assert!(text.contains("checkpoint") && text.contains(&needs_highest_level()), "{text}");
             }
             other => panic!("{other:?}"),
         }
@@ -145,7 +162,7 @@ async fn data_dir_of_higher_level_is_rejected_and_left_intact() {
 #[tokio::test]
 async fn snapshot_of_higher_level_stops_node_without_changing_state() {
     let tuning = Tuning { snapshot_entries: 60, keep_entries: 10, ..Tuning::default() };
-    let mut cluster = Cluster::start_with_levels(3, tuning, &[(3, LEVEL_MIN)]).await;
+    let mut cluster = Cluster::start_with_levels(3, tuning, &[(3, LEVEL_SERVING_MIN)]).await;
     let token = cluster.acquire(1, "held").await;
     cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
@@ -160,8 +177,8 @@ async fn snapshot_of_higher_level_stops_node_without_changing_state() {
         StopReason::UnsupportedLevel(text) => text,
         other => panic!("{other:?}"),
     };
-    assert!(text.contains("snapshot") && text.contains("needs format level 2"), "{text}");
-    assert_eq!(old_node.state().level(), LEVEL_MIN);
+    assert!(text.contains("snapshot") && text.contains(&needs_highest_level()), "{text}");
+    assert_eq!(old_node.state().level(), LEVEL_SERVING_MIN);
     assert!(is_held_with_token(&old_node, "held", token) && old_node.state().get_lock("default", "lock-000").is_none());
 
     drop(old_node);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{Readiness, RemoveError, StopReason, SubmitError, Tuning};
-use leasehold_state_machine::LEVEL_MIN;
+use leasehold_state_machine::LEVEL_SERVING_MIN;
 use tokio::net::TcpListener;
 
 use crate::cluster::{Cluster, TIMEOUT, is_held_with_token};
@@ -135,7 +135,7 @@ async fn outdated_build_cannot_join() {
     cluster.wait_for_catch_up().await;
     cluster.stop(3).await;
     drop(cluster.replace_data_dir(3));
-    cluster.level_max.insert(3, LEVEL_MIN);
+    cluster.level_max.insert(3, LEVEL_SERVING_MIN);
     cluster.restart(3).await;
     match cluster.wait_for_stop(3).await {
         StopReason::UnsupportedLevel(reason) => {

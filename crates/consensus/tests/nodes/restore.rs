@@ -6,7 +6,8 @@ use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::debug::{DumpError, backup_from_data_dir};
 use leasehold_consensus::{Backup, RestoreOptions, StartError, StopReason, Tuning};
 use leasehold_state_machine::{
-    ChangeLimits, ChangeSetting, LEVEL_MAX, Limit, LimitChange, Operation, Outcome, Rejection, Setting,
+    ChangeLimits, ChangeSetting, LEVEL_MAX, LEVEL_SERVING_MIN, Limit, LimitChange, Operation, Outcome, Rejection,
+    Setting,
 };
 
 use crate::cluster::{Cluster, SKEW_S, TIMEOUT, is_held_with_token, open_session};
@@ -236,7 +237,7 @@ async fn restore_is_rejected_while_clock_is_before_backup_time() {
 
 #[tokio::test]
 async fn offline_backup_matches_online_backup_at_every_level() {
-    for level in 1..=LEVEL_MAX {
+    for level in LEVEL_SERVING_MIN..=LEVEL_MAX {
         let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, level)]).await;
         cluster.acquire(1, "a").await;
         let live = take_backup(&cluster, 1).await;

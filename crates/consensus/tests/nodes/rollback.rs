@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use leasehold_consensus::{StopReason, Tuning};
-use leasehold_state_machine::{FencingToken, LEVEL_MAX, LEVEL_RAISE_COUNTERS};
 
 use crate::cluster::{Cluster, SKEW_S};
 use crate::recovery::copy_dir;
@@ -18,9 +17,9 @@ fn roll_back_data_dir(cluster: &Cluster, id: u64) {
     std::fs::rename(cluster.temp_dirs[&id].path().join("older"), cluster.data_dir(id)).unwrap();
 }
 
-/// Returns the last token before a rollback and the first token after it.
-async fn tokens_around_rollback(level: u32) -> (FencingToken, FencingToken) {
-    let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, level)]).await;
+#[tokio::test]
+async fn token_is_not_reused_after_rollback() {
+    let mut cluster = Cluster::start(1, Tuning::default()).await;
     // No lock is held, so the leader writes no entries to advance log time, and the grant is in its first entry.
     cluster.wait_until_ready(1).await;
     cluster.stop(1).await;
@@ -30,21 +29,8 @@ async fn tokens_around_rollback(level: u32) -> (FencingToken, FencingToken) {
     cluster.stop(1).await;
     roll_back_data_dir(&cluster, 1);
     cluster.restart(1).await;
-    (last, cluster.acquire(1, "a").await)
-}
-
-#[tokio::test]
-async fn token_is_not_reused_after_rollback() {
-    let (last, next) = tokens_around_rollback(LEVEL_MAX).await;
+    let next = cluster.acquire(1, "a").await;
     assert!(next > last, "{next} after {last}");
-}
-
-/// Below `LEVEL_RAISE_COUNTERS`, nodes running an older build could not apply the command that raises the counters. The
-/// token is therefore reused.
-#[tokio::test]
-async fn leader_does_not_advance_counters_below_required_level() {
-    let (last, next) = tokens_around_rollback(LEVEL_RAISE_COUNTERS - 1).await;
-    assert_eq!(next, last);
 }
 
 /// The rollback loses a grant. The only node that still has that grant is offline, so the cluster cannot avoid granting
@@ -79,26 +65,27 @@ async fn rolled_back_majority_continues_and_conflicting_node_rejoins() {
     cluster.wait_for_catch_up().await;
 }
 
-/// At format levels where terms contain no timestamp, the entries lost in a rollback can have the highest term. The
-/// node that still has them can then be elected.
+/// Terms follow the clocks. If those were ahead, the entries lost in a rollback have the highest term, and the node that
+/// still has them can be elected.
 #[tokio::test]
 async fn node_whose_log_conflicts_with_all_peers_stops() {
-    let levels = [1, 2, 3].map(|id| (id, LEVEL_RAISE_COUNTERS - 1));
-    let mut cluster = Cluster::start_with_levels(3, Tuning::default(), &levels).await;
+    let mut cluster = Cluster::start(3, Tuning::default()).await;
     cluster.acquire(3, "before").await;
     cluster.wait_for_catch_up().await;
     cluster.stop(1).await;
     cluster.stop(3).await;
     save_data_dir(&cluster, 3);
-    for round in 0..5 {
-        cluster.stop(2).await;
-        cluster.restart(2).await;
-        cluster.restart(3).await;
-        cluster.wait_until_ready(2).await;
-        cluster.acquire(2, &format!("lost {round}")).await;
-        cluster.stop(3).await;
-    }
     cluster.stop(2).await;
+    for id in [2, 3] {
+        cluster.skew_clock(id, SKEW_S);
+        cluster.restart(id).await;
+    }
+    cluster.wait_until_ready(2).await;
+    cluster.acquire(2, "lost").await;
+    for id in [3, 2] {
+        cluster.stop(id).await;
+        cluster.skew_clock(id, 0);
+    }
     roll_back_data_dir(&cluster, 3);
     for id in [3, 1] {
         cluster.restart(id).await;

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{RestoreOptions, Tuning, time_to_counter};
 use leasehold_state_machine::{
-    Acquire, FencingToken, HeldLock, LEVEL_RAISE_TOKENS, LeaseRequest, LossReason, Operation, Outcome, Release, Wait,
+    Acquire, FencingToken, HeldLock, LeaseRequest, LossReason, Operation, Outcome, Release, Wait,
 };
 
 use crate::cluster::{Cluster, SKEW_S, TIMEOUT, applied_index};
@@ -99,20 +98,6 @@ async fn raise_keeps_lease_ids_and_their_records() {
     assert!(grants[1].grants[0].token.0 > grants[0].grants[0].token.0 + time_to_counter(SECOND));
     assert_eq!(grants[1].lease.0, grants[0].lease.0 + 1);
     assert_eq!(cluster.nodes[&1].state().lease_end_reason(grants[0].lease), Some(LossReason::Released));
-}
-
-#[tokio::test]
-async fn tokens_follow_the_clock_only_once_the_level_is_raised() {
-    let mut cluster = Cluster::start_with_levels(1, Tuning::default(), &[(1, LEVEL_RAISE_TOKENS - 1)]).await;
-    cluster.wait_until_ready(1).await;
-    cluster.stop(1).await;
-    cluster.level_max.clear();
-    cluster.restart(1).await;
-    let first = cluster.acquire(1, "a").await;
-    tokio::time::sleep(2 * SECOND).await;
-    assert_eq!(cluster.acquire(1, "b").await.0, first.0 + 1);
-    cluster.nodes[&1].raise_level(None, deadline_after(TIMEOUT)).await.unwrap();
-    acquire_current(&mut cluster, 1, "c").await;
 }
 
 #[tokio::test]

@@ -117,7 +117,7 @@ pub(crate) fn principal_for_token(token: &[u8], state: &StateMachine) -> Option<
 
 /// Returns whether the cluster recognizes this principal.
 pub(crate) fn is_known_principal(principal: &Principal, state: &StateMachine) -> bool {
-    // Below this level, `check_access` does not check tokens.
+    // A state that has not caught up with the log may be below this level, where `check_access` accepts any token.
     state.level() >= LEVEL_ACCESS
         && state.check_access(Some(principal), Role::Read, "") != Err(DenialReason::UnknownToken)
 }

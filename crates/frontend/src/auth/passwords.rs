@@ -1,7 +1,7 @@
 //! Registers the passwords in this node's configuration as principals, so that they have names and can be revoked like
 //! tokens.
 //!
-//! Each node registers its passwords at startup, or as soon as the format level allows it. Until then, clients that use
+//! Each node registers its passwords at startup, or as soon as the cluster serves. Until then, clients that use
 //! them are anonymous. In a cluster without a secret, which has no access control, they stay anonymous.
 //!
 //! A password is valid only for the API and on the nodes where it is configured. Its token hash is therefore computed
@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{Node, runtime};
-use leasehold_state_machine::{
-    ACCESS_NAME_BYTES_MAX, ChangeAccess, LEVEL_ACCESS, Operation, Outcome, Principal, TokenHash,
-};
+use leasehold_state_machine::{ACCESS_NAME_BYTES_MAX, ChangeAccess, Operation, Outcome, Principal, TokenHash};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -121,16 +119,15 @@ impl PasswordRegistry {
     }
 }
 
-/// Registers the passwords as soon as the format level allows it.
+/// Registers the passwords. Retries until the cluster accepts commands, which one of an old format level does not (M73).
 async fn register_passwords(node: &Node, passwords: &[PasswordPrincipal], status: &watch::Sender<RegistrationStatus>) {
     loop {
-        if node.read_barrier(deadline_after(SUBMIT_TIMEOUT)).await.is_ok() && node.state().cluster().is_some() {
-            if node.state().level() < LEVEL_ACCESS {
-                status.send_replace(Unregistered);
-            } else if let Some(all_registered) = register_missing(node, passwords).await {
-                status.send_replace(if all_registered { Registered } else { Unregistered });
-                return;
-            }
+        if node.read_barrier(deadline_after(SUBMIT_TIMEOUT)).await.is_ok()
+            && node.state().cluster().is_some()
+            && let Some(all_registered) = register_missing(node, passwords).await
+        {
+            status.send_replace(if all_registered { Registered } else { Unregistered });
+            return;
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

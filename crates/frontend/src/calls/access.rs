@@ -1,11 +1,10 @@
 //! Calls that list and change principals and their permissions. They require the cluster secret.
 
-use leasehold_consensus::SubmitError;
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_proto::v1::change_access_request::Change;
 use leasehold_state_machine::{
-    AccessEntry, ChangeAccess, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS, Operation, Outcome, Rejection, Role, TokenHash,
+    AccessEntry, ChangeAccess, LEVEL_ACCESS_VERSIONS, Operation, Outcome, Rejection, Role, TokenHash,
 };
 
 use super::pages::{self, Page};
@@ -156,10 +155,6 @@ impl CallHandler {
     async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> CallResult<()> {
         let ChangeAccess::RequireToken { enabled: true } = change else { return Ok(()) };
         self.access_barrier(time).await?;
-        let level = self.node.state().level();
-        if level < LEVEL_ACCESS {
-            return Err(SubmitError::LevelTooLow { needed: LEVEL_ACCESS, level }.into());
-        }
         let nodes = self.node.status().await.nodes.into_iter().filter(|node| node.encryption != "required");
         let nodes: Vec<String> =
             nodes.map(|node| format!("node {}{}", node.id, encryption_suffix(&node.encryption))).collect();

@@ -18,8 +18,8 @@ use leasehold_failpoints::failpoint;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, GrantOutcome, HeldOutcome, LEVEL_MAX, LeaseRequest, LogTime, LossReason, Operation,
-    Outcome, Role, Wait as WaitMode,
+    Acquire, CancelAcquire, GrantOutcome, HeldOutcome, LeaseRequest, LogTime, LossReason, Operation, Outcome, Role,
+    Wait as WaitMode,
 };
 use tokio::time::timeout_at;
 
@@ -129,10 +129,9 @@ impl CallHandler {
         let Admission { is_admitted, counted } = self.admit(&state, Request::Acquire(&acquire), client)?;
         grant_log::log_request(&acquire, client);
         let appears_held = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
-        let level = state.cluster().map_or(LEVEL_MAX, |_| state.level());
         drop(state);
         failpoint!("acquire::submit::before", pass);
-        let mut guard = self.cancel_queue.new_guard(request, acquire.attempt, level, generated);
+        let mut guard = self.cancel_queue.new_guard(request, acquire.attempt, generated);
         guard.set_armed(is_admitted && !survives_aborted_call(&acquire, &guard));
         Ok(ValidatedAcquire { acquire, guard, counted, appears_held, is_admitted })
     }
@@ -360,14 +359,11 @@ impl CallHandler {
         &self,
         end: WaitEnd,
         queue: &QueueKey,
-        mut guard: CancelGuard,
+        guard: CancelGuard,
         client: &ClientContext,
     ) -> CallResult<GuardedResponse> {
         match end {
-            WaitEnd::Granted(granted) => {
-                guard.record_grant();
-                Ok(granted_response(granted, guard, client))
-            }
+            WaitEnd::Granted(granted) => Ok(granted_response(granted, guard, client)),
             WaitEnd::TimedOut => Ok(unguarded_response(convert::wait_ended_response(self.queue_length(queue)), guard)),
             WaitEnd::RequestEnded(ended) if ended.reason == LossReason::Cancelled => {
                 // The wait may have been canceled because its principal was revoked.

@@ -41,15 +41,13 @@ pub enum Policy {
     GracePeriod,
     Limits,
     Access,
-    FormatLevel,
     Memory,
     Rate,
 }
 
 impl Policy {
     /// The policies that are checked, in order. The rate comes last, so that only admitted requests are charged.
-    pub const ALL: [Self; 6] =
-        [Self::GracePeriod, Self::Limits, Self::Access, Self::FormatLevel, Self::Memory, Self::Rate];
+    pub const ALL: [Self; 5] = [Self::GracePeriod, Self::Limits, Self::Access, Self::Memory, Self::Rate];
 }
 
 /// The result of checking a request against the local state.
@@ -172,8 +170,6 @@ impl CallHandler {
                     .map_err(|reason| state.lock_denial(None, reason, target).into())
             }
             (Policy::Access, ..) => check_access(state, request, class, client),
-            // `Node::submit_as` checks the level of every command. It never decreases, so it cannot affect a holder.
-            (Policy::FormatLevel, ..) => Ok(()),
             (Policy::Memory, New, Some(new)) if reserves_stop(state, new) => Ok(()),
             (Policy::Memory, New, _) => self.memory_limit.check(),
             (Policy::Rate, New, _) if client.api == Api::Redis => Ok(()),

@@ -6,9 +6,6 @@
 //! renewed (M27). A wait or grant that is left behind eventually expires. The node retries only for a limited time,
 //! because the client can cancel the acquire itself.
 //!
-//! The state machine tracks resent requests starting at format level 3 (`LEVEL_RESEND_TRACKING`). Below that level, a
-//! node removes the request from the queue but never undoes a grant.
-//!
 //! **Generated request ids.** The client can neither cancel nor retry such an acquire. The acquire may be in an
 //! uncommitted entry that commits whenever quorum is restored, however late. Its cancel is therefore retried for as
 //! long as the node runs, and only the number of such cancels is limited. The cancel skips a grant whose lease has
@@ -26,9 +23,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_consensus::{Sender, SubmitError, runtime};
-use leasehold_state_machine::{
-    AbandonAcquire, Attempt, CancelAcquire, LEVEL_MAX, LEVEL_RESEND_TRACKING, Operation, Outcome, RequestId,
-};
+use leasehold_state_machine::{AbandonAcquire, Attempt, CancelAcquire, Operation, Outcome, RequestId};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -67,8 +62,6 @@ pub(crate) struct Timeouts {
 struct CancelJob {
     request: RequestId,
     attempt: Attempt,
-    /// The cluster's format level when the call arrived.
-    level: u32,
     /// Keeps a generated id outstanding until the cancel completes. Otherwise the low-water mark (`lowest_unanswered`)
     /// could pass the id, and the cancel would be rejected (M19).
     generated_id: Option<GeneratedId>,
@@ -99,18 +92,8 @@ impl fmt::Debug for PendingAcquire {
 
 impl CancelJob {
     fn record_outcome(&mut self, result: &SubmitResult) {
-        let has_effect = match result {
-            Ok(Outcome::Queued(_)) => true,
-            Ok(Outcome::Granted(_)) => self.can_release_grants(),
-            _ => false,
-        };
+        let has_effect = matches!(result, Ok(Outcome::Queued(_) | Outcome::Granted(_)));
         self.acquire_state = if has_effect { AcquireState::TookEffect } else { AcquireState::NoEffect };
-    }
-
-    /// Returns whether the state machine can verify that no other copy of the request reported the grant to the client.
-    /// Below `LEVEL_RESEND_TRACKING` it cannot, and the grant is left to expire.
-    fn can_release_grants(&self) -> bool {
-        self.level >= LEVEL_RESEND_TRACKING
     }
 
     /// Returns the command that cancels the acquire, or `None` if there is nothing to cancel.
@@ -120,7 +103,7 @@ impl CancelJob {
             return Some(Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false }));
         }
         let needs_cancel = self.generated_id.is_some() || matches!(self.acquire_state, AcquireState::TookEffect);
-        needs_cancel.then_some(if self.generated_id.is_none() && self.level >= LEVEL_RESEND_TRACKING {
+        needs_cancel.then_some(if self.generated_id.is_none() {
             Operation::AbandonAcquire(AbandonAcquire { request, attempt })
         } else {
             // A client that got no response may have since found its lock by owner and renewed it.
@@ -137,16 +120,14 @@ impl CancelQueue {
         Self(sender)
     }
 
-    /// Creates a guard for an acquire. `level` is the cluster's format level. Before bootstrap the cluster has no
-    /// level, so the caller passes `LEVEL_MAX`. If that turns out to be too high, nothing is canceled.
+    /// Creates a guard for an acquire.
     pub(crate) fn new_guard(
         &self,
         request: RequestId,
         attempt: Attempt,
-        level: u32,
         generated_id: Option<GeneratedId>,
     ) -> CancelGuard {
-        let job = CancelJob { request, attempt, level, generated_id, acquire_state: AcquireState::NoEffect };
+        let job = CancelJob { request, attempt, generated_id, acquire_state: AcquireState::NoEffect };
         CancelGuard { queue: self.clone(), job: Some(job), is_armed: true }
     }
 
@@ -154,7 +135,7 @@ impl CancelQueue {
     /// ends the requests that are still in flight. Unlike `EndHold`, it does not count as a run (M126).
     pub(crate) fn new_hold_guard(&self, request: RequestId) -> CancelGuard {
         let (attempt, acquire_state) = (Attempt::MAX, AcquireState::NodeHold);
-        let job = CancelJob { request, attempt, level: LEVEL_MAX, generated_id: None, acquire_state };
+        let job = CancelJob { request, attempt, generated_id: None, acquire_state };
         CancelGuard { queue: self.clone(), job: Some(job), is_armed: false }
     }
 }
@@ -210,14 +191,6 @@ impl CancelGuard {
         let result = result.await;
         job.record_outcome(&result);
         Some(result)
-    }
-
-    /// Records that the wait ended with a grant. Below `LEVEL_RESEND_TRACKING`, that leaves nothing to cancel for a
-    /// client-supplied id.
-    pub(crate) fn record_grant(&mut self) {
-        if let Some(job) = self.job.as_mut().filter(|job| !job.can_release_grants()) {
-            job.acquire_state = AcquireState::NoEffect;
-        }
     }
 
     /// Records the outcome of an acquire that was not submitted through this guard.
@@ -291,8 +264,8 @@ async fn run_cancel_job<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeou
         let deadline = final_deadline.map_or(deadline, |final_deadline| final_deadline.min(deadline));
         let server_delay = match node.submit(None.into(), operation.clone(), deadline).await {
             Ok(_) | Err(SubmitError::Stopping) => return,
-            // These cannot occur: a cancel is small, needs no permission (M94), and uses a format level that the
-            // cluster had already reached.
+            // These cannot occur: a cancel is small, needs no permission (M94), and exists at every format level
+            // that serves.
             Err(SubmitError::TooLarge { .. } | SubmitError::Denied(_) | SubmitError::LevelTooLow { .. }) => return,
             Err(SubmitError::NoLeader { retry_after, .. }) => retry_after,
             Err(

@@ -51,7 +51,6 @@ async fn next_operation(sent: &mut mpsc::UnboundedReceiver<Operation>) -> Option
 }
 
 const REQUEST: RequestId = RequestId { client: 1, counter: 1 };
-const LEVEL_WITHOUT_RESEND_TRACKING: u32 = LEVEL_RESEND_TRACKING - 1;
 
 fn fixture(failures: u32) -> CancelFixture {
     fixture_with_timeout(Duration::from_secs(60), failures)
@@ -68,8 +67,8 @@ fn fixture_with_timeout(total: Duration, failures: u32) -> CancelFixture {
 
 impl CancelFixture {
     /// Aborts a call after `outcome`, and returns all operations that are submitted as a result.
-    async fn abort_after_outcome(mut self, attempt: Attempt, level: u32, outcome: Outcome) -> Vec<Operation> {
-        let mut guard = self.queue.new_guard(REQUEST, attempt, level, None);
+    async fn abort_after_outcome(mut self, attempt: Attempt, outcome: Outcome) -> Vec<Operation> {
+        let mut guard = self.queue.new_guard(REQUEST, attempt, None);
         guard.record_outcome(&Ok(outcome));
         drop(guard);
         self.drain_operations().await
@@ -102,44 +101,17 @@ fn abandon_operation(attempt: Attempt) -> Operation {
     Operation::AbandonAcquire(AbandonAcquire { request: REQUEST, attempt })
 }
 
-fn cancel_operation(attempt: Attempt) -> Operation {
-    Operation::CancelAcquire(CancelAcquire { request: REQUEST, attempt, unless_renewed: true })
-}
-
 #[tokio::test]
 async fn abandon_is_retried_until_it_succeeds() {
-    assert_eq!(
-        fixture(2).abort_after_outcome(3, LEVEL_RESEND_TRACKING, granted_outcome()).await,
-        vec![abandon_operation(3); 3]
-    );
-    assert_eq!(
-        fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, queued_outcome()).await,
-        [abandon_operation(1)]
-    );
-    assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_RESEND_TRACKING, Outcome::Done).await, [], "nothing to cancel");
-}
-
-/// Below `LEVEL_RESEND_TRACKING`, the state machine does not track which copy of a request produced a grant. A grant
-/// that another node reported to the client must stay valid.
-#[tokio::test]
-async fn without_resend_tracking_wait_is_canceled_but_grant_is_kept() {
-    assert_eq!(fixture(0).abort_after_outcome(1, LEVEL_WITHOUT_RESEND_TRACKING, granted_outcome()).await, []);
-    assert_eq!(
-        fixture(0).abort_after_outcome(2, LEVEL_WITHOUT_RESEND_TRACKING, queued_outcome()).await,
-        [cancel_operation(2)]
-    );
-    let mut setup = fixture(0);
-    let mut guard = setup.queue.new_guard(REQUEST, 1, LEVEL_WITHOUT_RESEND_TRACKING, None);
-    guard.record_outcome(&Ok(queued_outcome()));
-    guard.record_grant();
-    drop(guard);
-    assert_eq!(setup.drain_operations().await, [], "the wait is over");
+    assert_eq!(fixture(2).abort_after_outcome(3, granted_outcome()).await, vec![abandon_operation(3); 3]);
+    assert_eq!(fixture(0).abort_after_outcome(1, queued_outcome()).await, [abandon_operation(1)]);
+    assert_eq!(fixture(0).abort_after_outcome(1, Outcome::Done).await, [], "nothing to cancel");
 }
 
 #[tokio::test]
 async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
     let mut setup = fixture(0);
-    let mut guard = setup.queue.new_guard(REQUEST, 2, LEVEL_RESEND_TRACKING, None);
+    let mut guard = setup.queue.new_guard(REQUEST, 2, None);
     let deadline = deadline_after(Duration::from_secs(20));
     assert!(guard.submit(&setup.node, None.into(), Operation::Tick, deadline).now_or_never().is_none());
     drop(guard);
@@ -147,7 +119,7 @@ async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
     setup.outcome.send_replace(Some(granted_outcome()));
     assert_eq!(next_operation(&mut setup.operations).await, Some(abandon_operation(2)));
 
-    let mut guard = setup.queue.new_guard(REQUEST, 3, LEVEL_RESEND_TRACKING, None);
+    let mut guard = setup.queue.new_guard(REQUEST, 3, None);
     guard.submit(&setup.node, None.into(), Operation::Tick, deadline).await.unwrap();
     guard.disarm();
     assert_eq!(setup.drain_operations().await, [], "the response was delivered");
@@ -156,15 +128,14 @@ async fn aborted_call_is_abandoned_only_after_its_outcome_arrives() {
 /// The total timeout is zero, so it has expired by the time the first attempt fails.
 #[tokio::test]
 async fn cancel_timeout_applies_to_client_ids_but_not_generated_ids() {
-    let sent =
-        fixture_with_timeout(Duration::ZERO, 1).abort_after_outcome(1, LEVEL_RESEND_TRACKING, granted_outcome()).await;
+    let sent = fixture_with_timeout(Duration::ZERO, 1).abort_after_outcome(1, granted_outcome()).await;
     assert_eq!(sent.len(), 1, "its client can cancel it");
 
     let mut fixture = fixture_with_timeout(Duration::ZERO, 3);
     let requests = RequestIdGenerator::new(1, 1);
     let generated = requests.generate();
     let counter = generated.id().counter;
-    drop(fixture.queue.new_guard(generated.id(), 1, LEVEL_RESEND_TRACKING, Some(generated)));
+    drop(fixture.queue.new_guard(generated.id(), 1, Some(generated)));
     for _ in 0..3 {
         assert!(next_operation(&mut fixture.operations).await.is_some());
         assert_eq!(requests.generate().lowest_unanswered(), counter, "the low-water mark is held");

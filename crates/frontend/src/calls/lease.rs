@@ -3,8 +3,8 @@
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    CloseLease, CloseLeaseOutcome, ConditionalRenew, DenialReason, LEVEL_RENEWAL_COUNTS, LeaseId, LossReason,
-    Operation, Outcome, Ownership, Renew, RenewLease, RenewOutcome,
+    CloseLease, CloseLeaseOutcome, ConditionalRenew, DenialReason, LeaseId, LossReason, Operation, Outcome, Ownership,
+    Renew, RenewLease, RenewOutcome,
 };
 use tokio::time::Instant;
 
@@ -119,12 +119,8 @@ impl CallHandler {
         expected_renewal_counts: Vec<u32>,
         deadline: Instant,
     ) -> SubmitReply {
-        let has_renewal_counts = self.node.state().level() >= LEVEL_RENEWAL_COUNTS;
-        let operation = if has_renewal_counts {
-            Operation::ConditionalRenew(ConditionalRenew { renew, renewal_counts: expected_renewal_counts })
-        } else {
-            Operation::Renew(renew)
-        };
+        let operation =
+            Operation::ConditionalRenew(ConditionalRenew { renew, renewal_counts: expected_renewal_counts });
         self.submit_audited(&client, operation, deadline).await
     }
 

@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use leasehold_consensus::time_to_counter;
 use leasehold_proto::v1;
-use leasehold_state_machine::{
-    LEVEL_RAISE_TOKENS, Operation, Outcome, OwningSide, RaiseCounters, RedisMove, Role, SetRedisMove,
-};
+use leasehold_state_machine::{Operation, Outcome, OwningSide, RedisMove, Role, SetRedisMove};
 
 use super::authorization::ALL_NAMESPACES;
 use super::{CallHandler, CallTiming};
@@ -73,12 +71,7 @@ impl CallHandler {
             if let Some(token_min) = token_min {
                 // The clock bounds the value, so that no client can use up the tokens or put them ahead of M86.
                 let minimum = token_min.get().min(time_to_counter(Duration::from_millis(self.node.unix_ms())));
-                // The older command also discards the records of released leases (M60).
-                let raise = match self.node.state().level() {
-                    LEVEL_RAISE_TOKENS.. => Operation::RaiseTokens { minimum },
-                    _ => Operation::RaiseCounters(RaiseCounters { minimum }),
-                };
-                self.submit_for_move(raise, time, &client).await?;
+                self.submit_for_move(Operation::RaiseTokens { minimum }, time, &client).await?;
             }
             Ok(v1::SetRedisMoveResponse {})
         };

@@ -5,15 +5,13 @@
 //! ended the grant.
 //!
 //! The state records all recent releases. It records other loss reasons, such as expiry, only for the last grant of
-//! each lock, so this node looks those up in its recent events (see `watch`). Below [`LEVEL_RELEASED_TOKENS`], releases
-//! are looked up in the events too.
+//! each lock, so this node looks those up in its recent events (see `watch`).
 
 use leasehold_consensus::{SubmitError, SubmitOutcome};
 use leasehold_proto::v1;
 use leasehold_state_machine::codec::exit_status_level;
 use leasehold_state_machine::{
-    FencingToken, ForceRelease, HeldLock, LEVEL_RELEASED_TOKENS, LossReason, Operation, Outcome, Release,
-    ReleaseOutcome, Role, StateMachine,
+    FencingToken, ForceRelease, HeldLock, LossReason, Operation, Outcome, Release, ReleaseOutcome, Role, StateMachine,
 };
 
 use super::submit::SubmitReply;
@@ -30,8 +28,6 @@ pub(super) struct ReleaseTargets {
     tokens: ReleaseTokens,
     /// Index of the last entry that this node had applied before the command was sent.
     index_at_submit: u64,
-    /// Whether the state records every release after `index_at_submit`.
-    tracks_releases: bool,
 }
 
 /// Avoids an allocation in the common case of a single grant.
@@ -56,8 +52,7 @@ impl ReleaseTargets {
             [lock] => ReleaseTokens::One(lock.token),
             locks => ReleaseTokens::Many(locks.iter().map(|lock| lock.token).collect()),
         };
-        let tracks_releases = state.level() >= LEVEL_RELEASED_TOKENS;
-        Self { tokens, index_at_submit: state.last_applied().map_or(0, |entry| entry.index), tracks_releases }
+        Self { tokens, index_at_submit: state.last_applied().map_or(0, |entry| entry.index) }
     }
 }
 
@@ -162,7 +157,7 @@ impl CallHandler {
         let outcome = match &mut submitted {
             SubmitOutcome::Certain(outcome) => outcome,
             // The state would have recorded a release by the earlier attempt.
-            SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) if targets.tracks_releases => outcome,
+            SubmitOutcome::Ambiguous(outcome @ Outcome::Released(_)) => outcome,
             // The events cover everything since the first attempt.
             SubmitOutcome::Ambiguous(outcome) if is_caught_up && complete_after.index <= targets.index_at_submit => {
                 outcome

@@ -1,10 +1,7 @@
 //! Lists and changes the replicated settings.
 
-use futures_util::future::try_join_all;
 use leasehold_proto::v1;
-use leasehold_state_machine::{
-    ChangeSetting, LEVEL_CONFIDENTIAL_NAMES, LEVEL_UNMAP_LOCK_DELAYS, Operation, Outcome, Role, Setting, TrackedPattern,
-};
+use leasehold_state_machine::{ChangeSetting, Operation, Outcome, Role, Setting, TrackedPattern};
 
 use super::authorization::ALL_NAMESPACES;
 use super::{CallHandler, CallTiming};
@@ -12,9 +9,6 @@ use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
-
-/// Each removal scans all tracked locks when it is applied, so one entry must not contain too many.
-const CONCURRENT_REMOVALS_MAX: usize = 16;
 
 impl CallHandler {
     /// Returns the settings of the namespaces that the client may read. Rate limits are listed only to admins.
@@ -59,67 +53,22 @@ impl CallHandler {
                 _ => ALL_NAMESPACES,
             };
             self.check_may_administer(&client, namespace)?;
-            match &change {
-                ChangeSetting::Set(Setting::RateLimit { principal, .. }) => {
-                    self.check_principal_name(&client, principal)?
-                }
-                ChangeSetting::Remove(Setting::RedisDatabase { database, namespace }) => {
-                    self.check_unmap(&client, *database, namespace)?
-                }
-                ChangeSetting::Remove(Setting::Tracked(pattern)) => {
-                    self.delete_histories(&pattern.namespace, self.unprotected_names(&change), time, &client).await?
-                }
-                _ => {}
+            if let ChangeSetting::Set(Setting::RateLimit { principal, .. }) = &change {
+                self.check_principal_name(&client, principal)?;
             }
-            self.submit_setting_change(change, time, &client).await.map(|()| response)
+            let operation = Operation::ChangeSetting(change);
+            match self.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
+                Outcome::Done => Ok(response),
+                other => Err(CallError::from_outcome(other, "ChangeSetting")),
+            }
         };
         audit.finish(changed.await, |_| "done")
-    }
-
-    async fn submit_setting_change(
-        &self,
-        change: ChangeSetting,
-        time: CallTiming,
-        client: &ClientContext,
-    ) -> CallResult<()> {
-        let operation = Operation::ChangeSetting(change);
-        match self.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
-            Outcome::Done => Ok(()),
-            other => Err(CallError::from_outcome(other, "ChangeSetting")),
-        }
-    }
-
-    /// Returns the confidential names that a change would publish because the format level cannot mark them (M116).
-    fn unprotected_names(&self, change: &ChangeSetting) -> Vec<String> {
-        let state = self.node.state();
-        if state.level() < LEVEL_CONFIDENTIAL_NAMES { state.names_exposed_by(change, false) } else { Vec::new() }
-    }
-
-    async fn delete_histories(
-        &self,
-        namespace: &str,
-        mut names: Vec<String>,
-        time: CallTiming,
-        client: &ClientContext,
-    ) -> CallResult<()> {
-        // Such a name would be read as a prefix, and could remove another pattern.
-        names.retain(|name| !name.ends_with('*'));
-        for chunk in names.chunks(CONCURRENT_REMOVALS_MAX) {
-            let removals = chunk.iter().map(|name| {
-                let pattern =
-                    TrackedPattern { namespace: namespace.into(), pattern: name.clone(), ..Default::default() };
-                self.submit_setting_change(ChangeSetting::Remove(Setting::Tracked(pattern)), time, client)
-            });
-            try_join_all(removals).await?;
-        }
-        Ok(())
     }
 
     /// Fills in the fields that the node supplies. Returns the setting that the change replaces or removes.
     fn complete_setting_change(&self, change: &mut ChangeSetting) -> Option<Setting> {
         let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &*change;
         let previous = self.node.state().settings().iter().find(|other| other.has_same_subject(setting)).cloned();
-        let exposes_names = !self.unprotected_names(change).is_empty();
         match (change, &previous) {
             (
                 ChangeSetting::Remove(Setting::RedisDatabase { namespace, .. }),
@@ -128,21 +77,10 @@ impl CallHandler {
             // Always the current time: the state machine may set its wall clock from it (M115).
             (ChangeSetting::Set(Setting::Tracked(pattern)), _) => {
                 pattern.since_unix_ms = self.node.unix_ms();
-                pattern.without_metrics |= exposes_names;
             }
             _ => {}
         }
         previous
-    }
-
-    /// Checks for lock delays at the format levels at which `apply` does not.
-    fn check_unmap(&self, client: &ClientContext, database: u32, namespace: &str) -> CallResult<()> {
-        let state = self.node.state();
-        if state.level() < LEVEL_UNMAP_LOCK_DELAYS && state.redis_namespace(database) == Some(namespace) {
-            client.check_role(&state, Role::Admin, ALL_NAMESPACES)?;
-            state.check_no_lock_delay(database, namespace)?;
-        }
-        Ok(())
     }
 
     /// Rejects an unknown name. Checks the client's role first, so that only admins can find out which names exist.

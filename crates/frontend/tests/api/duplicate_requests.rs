@@ -5,9 +5,8 @@ use std::time::Duration;
 use leasehold_consensus::runtime;
 use leasehold_proto::v1;
 use leasehold_proto::v1::operation::Operation as OperationKind;
-use leasehold_state_machine::LEVEL_RESEND_TRACKING;
 
-use crate::server::{Server, ServerConfig, acquire_request, eventually, request_id, spawn_waiter};
+use crate::server::{Server, acquire_request, eventually, request_id, spawn_waiter};
 use crate::stream::ConnectStream;
 
 /// The transport that carries the duplicate request.
@@ -61,12 +60,4 @@ async fn dropped_duplicate_request_does_not_undo_grant() {
         assert_grant_survives_dropped_duplicates(&server, Transport::Unary, attempt).await;
         assert_grant_survives_dropped_duplicates(&server, Transport::Stream, attempt).await;
     }
-}
-
-/// Simulates a cluster that was upgraded but whose format level has not been raised yet.
-#[tokio::test]
-async fn dropped_duplicate_request_does_not_undo_grant_at_older_level() {
-    let server = ServerConfig { level_max: LEVEL_RESEND_TRACKING - 1, ..ServerConfig::default() }.start().await;
-    assert_grant_survives_dropped_duplicates(&server, Transport::Unary, 2).await;
-    assert_grant_survives_dropped_duplicates(&server, Transport::Stream, 2).await;
 }

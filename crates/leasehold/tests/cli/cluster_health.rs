@@ -64,26 +64,6 @@ fn can_stop_waits_for_recovery_and_admits_one_node_at_a_time() {
 }
 
 #[test]
-fn can_stop_admits_one_node_at_a_time_without_shared_locks() {
-    let cluster = Cluster::start_subset(3, 3, &["--level-max", "1"]);
-    assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
-    // The entry that an approval leaves, with a TTL that outlasts the test.
-    let claim = ["acquire", "stopping", "--namespace", "leasehold", "--owner", "node +3", "--ttl", "1h", "-o", "json"];
-    let token = cluster.run(claim).json()["token"].to_string();
-    for (wait, cause) in [("0s", "node 3 is about to stop"), ("1ms", "that of node 3 still counts")] {
-        eventually("node 2 waits for node 3", || {
-            let second = cluster.run(["cluster", "can-stop", "2", "--wait", wait]);
-            assert_ne!(second.code, 0, "{second:?}");
-            second.code == 75 && second.stdout.contains(cause)
-        });
-    }
-    cluster.run(["release", "stopping", token.trim_matches('"'), "--namespace", "leasehold"]).expect_success();
-    let approved = cluster.run(["cluster", "can-stop", "2", "--wait", "30s"]);
-    assert!(approved.code == 0 && approved.stdout.contains("can stop"), "{approved:?}");
-    assert!(!approved.stderr.contains("cannot check"), "the stop is reserved: {approved:?}");
-}
-
-#[test]
 fn approved_stop_counts_against_removal_and_against_node_that_falls_sick_later() {
     let cluster = Cluster::start_three_nodes();
     assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);

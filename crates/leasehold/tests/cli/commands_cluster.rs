@@ -66,7 +66,6 @@ fn transfer_leader_moves_leadership_to_requested_node() {
     assert!(failed.stderr.contains("no other node"), "{failed:?}");
 }
 
-/// Also covers a cluster that was bootstrapped at a lower format level.
 #[test]
 fn raise_level_rejects_level_that_members_do_not_support() {
     let cluster = Cluster::start();
@@ -77,20 +76,11 @@ fn raise_level_rejects_level_that_members_do_not_support() {
     let rejected = cluster.run(["cluster", "raise-level", "--level", &above]);
     assert_eq!(rejected.code, 65, "{rejected:?}");
     assert!(rejected.stderr.contains("not supported by node 1"), "{rejected:?}");
-
-    let old = Cluster::start_with_flags(&["--level-max", "1"]);
-    assert_eq!(old.run(["cluster", "status", "-o", "json"]).json()["level"], 1);
-    let shared = old.run(["acquire", "a", "--shared"]);
-    assert_eq!(shared.code, 65, "{shared:?}");
-    assert!(shared.stderr.contains("level"), "{shared:?}");
-    assert_eq!(old.run(["acquire", "a"]).code, 0, "basic commands still work");
-    assert_eq!(old.run(["lock", "b", "--", "true"]).code, 0, "a command can be run under a lock at every level");
-    assert_eq!(old.run(["cluster", "raise-level", "--level", "2"]).code, 65);
 }
 
 #[test]
 fn status_and_raise_level_report_next_upgrade_step() {
-    let mut cluster = Cluster::start_subset(3, 3, &["--level-max", "3"]);
+    let mut cluster = Cluster::start_subset(3, 3, &["--level-max", "8"]);
     let wait_until_healthy =
         |cluster: &Cluster| assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
     wait_until_healthy(&cluster);
@@ -101,7 +91,7 @@ fn status_and_raise_level_report_next_upgrade_step() {
     }
     for command in ["status", "raise-level"] {
         let blocked = cluster.run(["cluster", command]);
-        assert!(blocked.code == 0 && blocked.stderr.contains("by node 3 (up to level 3): upgrade"), "{blocked:?}");
+        assert!(blocked.code == 0 && blocked.stderr.contains("by node 3 (up to level 8): upgrade"), "{blocked:?}");
     }
     cluster.restart_node(3, &[]);
     wait_until_healthy(&cluster);
@@ -109,7 +99,7 @@ fn status_and_raise_level_report_next_upgrade_step() {
     assert!(status.stderr.contains("run `leasehold cluster raise-level` to finish"), "{status:?}");
     let metrics = http_get(cluster.listen_addresses()[2], "/metrics");
     let level_max = format!("\nleasehold_format_level_supported {}\n", leasehold_state_machine::LEVEL_MAX);
-    assert!(metrics.contains("\nleasehold_format_level 3\n") && metrics.contains(&level_max), "{metrics}");
+    assert!(metrics.contains("\nleasehold_format_level 8\n") && metrics.contains(&level_max), "{metrics}");
     let raised = cluster.run(["cluster", "raise-level"]);
     assert_eq!((raised.code, raised.stderr.as_str()), (0, ""));
 }

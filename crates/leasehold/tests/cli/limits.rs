@@ -75,28 +75,6 @@ fn limit_below_current_usage_warns_and_keeps_existing_holders() {
     assert_eq!(limit_on_node(&cluster.endpoints, "leases_max"), 9);
 }
 
-/// Simulates a cluster that was bootstrapped by an older build and has a held lock.
-#[test]
-fn limits_can_be_changed_only_after_raising_format_level() {
-    let old = Cluster::start_with_flags(&["--level-max", "2"]);
-    let (token, _) = old.acquire("a");
-    let rejected = run_limits(&old, &["set", "leases-max=5"]);
-    assert_eq!(rejected.code, 65, "{rejected:?}");
-    assert!(rejected.stderr.contains("run `leasehold cluster raise-level`"), "{rejected:?}");
-    assert_eq!(limit_on_node(&old.endpoints, "leases_max"), 4_000_000, "limits are visible at every level");
-
-    let cluster = old.restart(&[]);
-    assert_eq!(run_limits(&cluster, &["set", "leases-max=5"]).code, 65, "an upgrade alone does not raise it");
-    assert_eq!(cluster.run(["cluster", "raise-level"]).code, 0);
-    let done = run_limits(&cluster, &["set", "leases-max=5"]);
-    assert_eq!(done.code, 0, "{done:?}");
-    assert_eq!(limit_on_node(&cluster.endpoints, "leases_max"), 5);
-    assert_eq!(cluster.run(["check", "a", &token]).code, 0);
-    let cluster = cluster.restart(&[]);
-    assert_eq!(limit_on_node(&cluster.endpoints, "leases_max"), 5);
-    assert_eq!(cluster.run(["check", "a", &token]).code, 0);
-}
-
 #[test]
 fn limits_get_shows_usage_and_allowed_range() {
     let cluster = Cluster::start();

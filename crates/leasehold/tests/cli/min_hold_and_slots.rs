@@ -50,28 +50,20 @@ fn slots_and_min_holds_are_shown() {
 fn command_does_not_run_if_cluster_cannot_keep_min_hold() {
     let too_long = Cluster::start().run(["lock", "a", "--min-hold", "25h", "--", "echo", "ran"]);
     assert!(too_long.stdout.is_empty() && too_long.stderr.contains("--min-hold"), "{too_long:?}");
-    let old = Cluster::start_with_flags(&["--level-max", "4"]);
-    let rejected = old.run(["lock", "a", "--min-hold", "1s", "--", "echo", "ran"]);
-    assert!(rejected.stdout.is_empty() && rejected.stderr.contains("leasehold cluster raise-level"), "{rejected:?}");
-    let no_slot = old.run(["lock", "a", "--permits=1", "--limit=2", "--", "sh", "-c", "echo ${LEASEHOLD_SLOT-unset}"]);
-    assert_eq!(no_slot.stdout, "unset\n");
 }
 
 #[test]
 fn history_and_watches_show_reservations() {
-    for level in ["5", "6"] {
-        let cluster = Cluster::start_with_flags(&["--level-max", level]);
-        cluster.run(["track", "a"]).expect_success();
-        cluster.run(["lock", "a", "--min-hold", "1h", "--", "true"]).expect_success();
-        for (format, expected) in [("table", "reserved for"), ("json", "reserved_ms")] {
-            let watch = cluster.run(["watch", "a", "--after", "1.0", "--events", "2", "-o", format]);
-            for output in [watch, cluster.run(["history", "a", "-o", format])] {
-                assert_eq!(output.stdout.matches(expected).count(), 1, "{output:?}");
-            }
+    let cluster = Cluster::start();
+    cluster.run(["track", "a"]).expect_success();
+    cluster.run(["lock", "a", "--min-hold", "1h", "--", "true"]).expect_success();
+    for (format, expected) in [("table", "reserved for"), ("json", "reserved_ms")] {
+        let watch = cluster.run(["watch", "a", "--after", "1.0", "--events", "2", "-o", format]);
+        for output in [watch, cluster.run(["history", "a", "-o", format])] {
+            assert_eq!(output.stdout.matches(expected).count(), 1, "{output:?}");
         }
-        let is_replicated = cluster.run(["tracked"]).stdout.contains("reserved for");
-        assert_eq!(is_replicated, level == "6");
     }
+    assert!(cluster.run(["tracked"]).stdout.contains("reserved for"));
 }
 
 #[test]

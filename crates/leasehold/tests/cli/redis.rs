@@ -37,21 +37,13 @@ fn databases_are_mapped_listed_unmapped_and_audited() {
 
 #[test]
 fn database_cannot_be_unmapped_during_a_lock_delay() {
-    for level in ["5", "6"] {
-        let cluster = Cluster::start_with_flags(&["--level-max", level]);
-        cluster.run(["redis", "map", "1", "default"]).expect_success();
-        cluster.run(["redis", "map", "2", "defaul"]).expect_success();
-        let grant = cluster.run(["acquire", "a", "--lock-delay", "60s", "-o", "json"]).json();
-        cluster.run(["force-release", "a", grant["token"].as_str().unwrap(), "--reason", "stuck"]).expect_success();
-        assert_fails(cluster.run(["redis", "unmap", "1"]), 64, "has a lock delay");
-        cluster.run(["redis", "unmap", "2"]).expect_success();
-    }
-}
-
-#[test]
-fn mapping_requires_format_level_5() {
-    let old = Cluster::start_with_flags(&["--level-max", "4"]);
-    assert_fails(old.run(["redis", "map", "1", "django"]), 65, "raise-level");
+    let cluster = Cluster::start();
+    cluster.run(["redis", "map", "1", "default"]).expect_success();
+    cluster.run(["redis", "map", "2", "defaul"]).expect_success();
+    let grant = cluster.run(["acquire", "a", "--lock-delay", "60s", "-o", "json"]).json();
+    cluster.run(["force-release", "a", grant["token"].as_str().unwrap(), "--reason", "stuck"]).expect_success();
+    assert_fails(cluster.run(["redis", "unmap", "1"]), 64, "has a lock delay");
+    cluster.run(["redis", "unmap", "2"]).expect_success();
 }
 
 /// Opens the Redis port of a node, and sends it a `DEL` that its policy rejects, twice.

@@ -215,9 +215,9 @@ fn node_with_unsupported_format_level_exits_65_with_explanation() {
     let (mut server, output) = NodeProcess::start(serve_command(&data));
     wait_until_ready(output["http"].as_str().unwrap());
     assert_eq!(server.stop_with_signal(Signal::TERM).0, 0);
-    let (code, output) = exit_code_and_stderr(serve_command(&data).args(["--level-max", "1"]));
+    let (code, output) = exit_code_and_stderr(serve_command(&data).args(["--level-max", "8"]));
     assert_eq!(code, 65, "{output}");
-    assert!(output.contains("needs format level") && output.contains("supports level 1"), "{output}");
+    assert!(output.contains("needs format level") && output.contains("supports level 8"), "{output}");
     let (mut server, output) = NodeProcess::start(serve_command(&data));
     wait_until_ready(output["http"].as_str().unwrap());
     assert_eq!(server.stop_with_signal(Signal::TERM).0, 0);

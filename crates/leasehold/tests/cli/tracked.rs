@@ -48,11 +48,6 @@ fn invalid_and_shell_expanded_patterns_are_reported() {
 }
 
 #[test]
-fn tracking_requires_format_level_5() {
-    assert_fails(Cluster::start_with_flags(&["--level-max", "4"]).run(["track", "job"]), 65, "raise-level");
-}
-
-#[test]
 fn exceeded_thresholds_and_failed_tries_are_shown() {
     let cluster = Cluster::start();
     for (name, max) in [("late", "1ms"), ("punctual", "1h")] {
@@ -74,20 +69,18 @@ fn exceeded_thresholds_and_failed_tries_are_shown() {
 }
 
 #[test]
-fn exit_status_is_recorded_from_level_6() {
-    for (level, exit_status) in [("5", Value::Null), ("6", json!(127))] {
-        let cluster = Cluster::start_with_flags(&["--level-max", level]);
-        cluster.run(["track", "job"]).expect_success();
-        assert_eq!(cluster.run(["lock", "job", "untracked", "--", "./absent"]).code, 127);
-        for name in ["job", "untracked"] {
-            let run = history(&cluster, name)[0].take();
-            assert_eq!((&run["reason"], &run["exit_status"]), (&json!("released"), &exit_status), "{run}");
-        }
-        let table = cluster.run(["tracked"]).stdout;
-        assert_eq!(table.contains("last run failed") && table.contains("exit status 127"), level == "6", "{table}");
-        cluster.run(["lock", "job", "--", "true"]).expect_success();
-        assert!(cluster.run(["tracked"]).stdout.contains("job   outcome unknown"), "0 needs level 9");
+fn level_8_records_a_failure_but_no_success() {
+    let cluster = Cluster::start_with_flags(&["--level-max", "8"]);
+    cluster.run(["track", "job"]).expect_success();
+    assert_eq!(cluster.run(["lock", "job", "untracked", "--", "./absent"]).code, 127);
+    for name in ["job", "untracked"] {
+        let run = history(&cluster, name)[0].take();
+        assert_eq!((&run["reason"], &run["exit_status"]), (&json!("released"), &json!(127)), "{run}");
     }
+    let table = cluster.run(["tracked"]).stdout;
+    assert!(table.contains("last run failed") && table.contains("exit status 127"), "{table}");
+    cluster.run(["lock", "job", "--", "true"]).expect_success();
+    assert!(cluster.run(["tracked"]).stdout.contains("job   outcome unknown"), "0 needs level 9");
 }
 
 #[test]
@@ -205,24 +198,22 @@ fn grant_after_idle_period_is_dated_by_wall_clock() {
 
 #[test]
 fn changing_patterns_does_not_publish_confidential_names() {
-    for level in ["5", "6"] {
-        let cluster = Cluster::start_with_flags(&["--level-max", level]);
-        cluster.run(["track", "jobs/*"]).expect_success();
-        cluster.acquire("jobs/public");
-        for (hidden, change) in [
-            ("jobs/a/*", ["untrack", "jobs/a/*"]),
-            ("jobs/b/*", ["track", "jobs/b/*"]),
-            ("jobs/c/*", ["track", "jobs/c/a*"]),
-        ] {
-            cluster.run(["track", hidden, "--no-metrics"]).expect_success();
-            cluster.acquire(&hidden.replace('*', "acme"));
-            cluster.run(change).expect_success();
-        }
-        cluster.acquire("jobs/last");
-        eventually("metrics that include all changes", || {
-            let metrics = http_get(cluster.listen_addresses()[2], "/metrics");
-            assert!(!metrics.contains("acme"), "level {level}: {metrics}");
-            metrics.contains("jobs/public") && metrics.contains("jobs/last")
-        });
+    let cluster = Cluster::start();
+    cluster.run(["track", "jobs/*"]).expect_success();
+    cluster.acquire("jobs/public");
+    for (hidden, change) in [
+        ("jobs/a/*", ["untrack", "jobs/a/*"]),
+        ("jobs/b/*", ["track", "jobs/b/*"]),
+        ("jobs/c/*", ["track", "jobs/c/a*"]),
+    ] {
+        cluster.run(["track", hidden, "--no-metrics"]).expect_success();
+        cluster.acquire(&hidden.replace('*', "acme"));
+        cluster.run(change).expect_success();
     }
+    cluster.acquire("jobs/last");
+    eventually("metrics that include all changes", || {
+        let metrics = http_get(cluster.listen_addresses()[2], "/metrics");
+        assert!(!metrics.contains("acme"), "{metrics}");
+        metrics.contains("jobs/public") && metrics.contains("jobs/last")
+    });
 }

@@ -110,7 +110,7 @@ impl StateMachine {
     }
 
     /// Rejects unmapping a database whose namespace has no leases, but still has a lock delay.
-    pub fn check_no_lock_delay(&self, database: u32, namespace: &str) -> Result<(), Rejection> {
+    fn check_no_lock_delay(&self, database: u32, namespace: &str) -> Result<(), Rejection> {
         // Without leases, only a lock delay keeps a lock in use. This avoids a scan of all lock delays.
         let prefix = LockKey::new(namespace, "");
         let is_in_use = self.tables.locks().range(Bound::Included(&prefix), &prefix).next().is_some();

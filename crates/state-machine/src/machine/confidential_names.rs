@@ -9,7 +9,7 @@ impl StateMachine {
     /// Returns the confidential locks that a change would move to a prefix with metrics. Removing a name counts as a
     /// move, because the prefix tracks the lock again from its next grant. `is_delegated` describes the sender.
     #[must_use]
-    pub fn names_exposed_by(&self, change: &ChangeSetting, is_delegated: bool) -> Vec<String> {
+    pub(super) fn names_exposed_by(&self, change: &ChangeSetting, is_delegated: bool) -> Vec<String> {
         let (changed, added) = match change {
             ChangeSetting::Set(Setting::Tracked(pattern)) => (pattern, Some((pattern, is_delegated))),
             ChangeSetting::Remove(Setting::Tracked(pattern)) => (pattern, None),

@@ -17,7 +17,6 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 use leasehold_client::CancellationToken;
-use leasehold_state_machine::{LEVEL_GRANT_UPDATES, LEVEL_REDIS_MOVES};
 use leasehold_testkit::checker::UnrecordedGrant;
 use parking_lot::Mutex;
 use rand::rngs::StdRng;
@@ -49,31 +48,18 @@ impl OwnerClients {
     }
 
     /// Adds the client hosts, which run until `stop`. If they are restarted after that, they use only their own locks.
-    pub(super) fn add_hosts(
-        &self,
-        sim: &mut Sim<'_>,
-        format_level: u32,
-        random: &mut StdRng,
-        stop: &CancellationToken,
-    ) {
-        let hash = if format_level >= LEVEL_GRANT_UPDATES { ClientKind::RedisHash } else { ClientKind::RedisString };
+    pub(super) fn add_hosts(&self, sim: &mut Sim<'_>, random: &mut StdRng, stop: &CancellationToken) {
         for (host, dapr) in HOSTS.into_iter().zip([ClientKind::DaprGrpc, ClientKind::DaprHttp]) {
             let (seed, clients, stop) = (random.random(), self.clone(), stop.clone());
             sim.host(host, move || {
-                clients.clone().run(host, [ClientKind::RedisString, hash, dapr], seed, stop.clone())
+                clients.clone().run(host, [ClientKind::RedisString, ClientKind::RedisHash, dapr], seed, stop.clone())
             });
         }
     }
 
     /// In half of the runs, adds a host that closes and opens the namespace until `stop`.
-    pub(super) fn add_closer(
-        &self,
-        sim: &mut Sim<'_>,
-        format_level: u32,
-        random: &mut StdRng,
-        stop: &CancellationToken,
-    ) {
-        if format_level >= LEVEL_REDIS_MOVES && random.random() {
+    pub(super) fn add_closer(&self, sim: &mut Sim<'_>, random: &mut StdRng, stop: &CancellationToken) {
+        if random.random() {
             let (seed, closer, monitor, stop) =
                 (random.random(), self.closer.clone(), self.monitor.clone(), stop.clone());
             sim.host(closer::HOST_NAME, move || closer.clone().run(monitor.clone(), seed, stop.clone()));

@@ -18,7 +18,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(700);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Longer than the scenario, so that each measured acquire costs only one entry.
 pub(super) const MEASURED_TTL: Duration = Duration::from_secs(600);
-/// Together, the name and metadata of a measured lock exceed every MTU. A value would need format level 2.
+/// Together, the name and metadata of a measured lock exceed every MTU.
 const NAME_PADDING_BYTES: usize = 500;
 const METADATA_BYTES: usize = 1_000;
 const CONTENDED_TTL: Duration = Duration::from_secs(1);

@@ -125,7 +125,7 @@ async fn unsafe_removal_old_build_and_replaced_data_dir_are_rejected() -> Result
     // A build that does not support the cluster's format level cannot join.
     let (data, backup) = (cluster.node(3).data_dir().to_owned(), cluster.dir().join("aside"));
     std::fs::rename(&data, &backup)?;
-    cluster.node_mut(3).set_extra_args(&["--level-max", "1"]);
+    cluster.node_mut(3).set_extra_args(&["--level-max", "8"]);
     cluster.node_mut(3).start()?;
     wait_for_rejection_exit(&mut cluster, 3, "Install the same build as on the other nodes").await?;
     cluster.node_mut(3).set_extra_args(&[]);

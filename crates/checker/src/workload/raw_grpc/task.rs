@@ -194,12 +194,12 @@ impl ClientTask {
             if send_index > 0 {
                 let pause = self.random_duration(RESEND_DELAY_MS);
                 granted = self.wait_for_grant(&mut in_flight, pause).await;
-                if granted.is_some() || in_flight == 0 || !self.options.hedges {
+                if granted.is_some() || in_flight == 0 {
                     break;
                 }
                 // Either increment the attempt as the .proto file specifies, or resend identical bytes like a proxy
                 // that does not parse them.
-                if self.random.random_ratio(2, 3) || !self.options.sends_duplicates {
+                if self.random.random_ratio(2, 3) {
                     request.attempt = request.attempt.max(1) + 1;
                 }
                 node = (node + self.random.random_range(0..nodes)) % nodes;

@@ -41,7 +41,7 @@ impl RequestHandler<'_> {
         let check = || {
             let state = calls.node().state();
             match client.identity.principal {
-                // Below this format level, the cluster does not support tokens.
+                // A state that has not caught up with the log may be below this level, and accept any token.
                 Some(_) if state.level() >= LEVEL_ACCESS => client.identity.check_role(&state, Role::Admin, namespace),
                 _ if client.has_console_password && !state.is_token_required() => Ok(()),
                 _ => Err(CallError::AdminRequired),

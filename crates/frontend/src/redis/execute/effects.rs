@@ -8,9 +8,7 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_redis::names::{self, encode_hold_count};
 use leasehold_redis::{CountChange, Effect, Evaluation, NewLatch, OWN_CONNECTION_HINT};
-use leasehold_state_machine::{
-    DeleteLatch, GrantChange, HeldLock, LEVEL_GRANT_UPDATES, Rejection, SetLatch, UpdateGrant,
-};
+use leasehold_state_machine::{DeleteLatch, GrantChange, HeldLock, SetLatch, UpdateGrant};
 use rand::Rng;
 
 use super::CommandContext;
@@ -126,17 +124,6 @@ impl Execution<'_> {
         if ttl_ms == 0 {
             // In an `AcquireRequest`, 0 would select the default TTL.
             return Err(CallError::invalid("ttl_ms", "must be at least 1").into());
-        }
-        // Below this level, the lock could be acquired but not released.
-        if let Some(current) = hold_count.map(|_| calls.node().state().level())
-            && current < LEVEL_GRANT_UPDATES
-        {
-            let rejection = Rejection::FormatLevel { required: LEVEL_GRANT_UPDATES, current };
-            return if is_fresh {
-                Err(CommandError::rejected("format_level", rejection))
-            } else {
-                Ok(EffectOutcome::Conflict)
-            };
         }
         let lock = |key: &usize| v1::LockRequest { name: self.lock_names[*key].clone(), ..Default::default() };
         let request = v1::AcquireRequest {

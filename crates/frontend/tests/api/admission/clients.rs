@@ -49,7 +49,6 @@ pub(crate) struct Request {
     pub(crate) id_offset: u64,
     pub(crate) attempt: u32,
     pub(crate) wait_ms: Option<u64>,
-    pub(crate) min_hold_ms: u64,
 }
 
 impl Request {
@@ -118,7 +117,6 @@ impl Client {
             Class::New | Class::Repeated => Operation::Acquire(v1::AcquireRequest {
                 request_id: request_id(request.number + request.id_offset),
                 attempt: request.attempt,
-                min_hold_ms: request.min_hold_ms,
                 ttl_ms: TTL_MS,
                 ..acquire_request(&request.name(), request.wait_ms)
             }),
@@ -145,7 +143,7 @@ impl Client {
     }
 
     async fn send_hold(self, server: &Server, class: Class, request: Request) -> Reply {
-        let Request { number, id_offset, attempt: send, wait_ms, min_hold_ms } = request;
+        let Request { number, id_offset, attempt: send, wait_ms } = request;
         let (id, token) = (hold_id(number + id_offset), (class == Class::Renewal).then(|| request.token(server)));
         if self == Self::GrpcHold {
             let mut client = HoldServiceClient::new(server.channel());
@@ -153,13 +151,12 @@ impl Client {
                 return grpc_reply(client.end_hold(v1::EndHoldRequest { id, exit_status: None }).await);
             }
             let (locks, token) = (acquire_request(&request.name(), None).locks, token.unwrap_or(0));
-            let hold =
-                v1::HoldRequest { id, locks, token, send, wait_ms, min_hold_ms, ttl_ms: TTL_MS, ..Default::default() };
+            let hold = v1::HoldRequest { id, locks, token, send, wait_ms, ttl_ms: TTL_MS, ..Default::default() };
             return grpc_reply(client.hold(hold).await);
         }
         let hold = json!({
             "id": id, "lock": request.name(), "ttl_ms": TTL_MS, "token": token.map(|token| token.to_string()),
-            "send": send, "wait_ms": wait_ms, "min_hold_ms": min_hold_ms,
+            "send": send, "wait_ms": wait_ms,
         });
         let (name, body) = if class == Class::Release { ("release", json!({"id": id})) } else { ("hold", hold) };
         let (head, json) = if self == Self::Http {

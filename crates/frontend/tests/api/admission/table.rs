@@ -7,8 +7,7 @@ use leasehold_consensus::RestoreOptions;
 use leasehold_frontend::Policy;
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    ChangeAccess, ChangeLimits, LEVEL_LOWERED_LIMITS, LEVEL_MAX, LEVEL_MIN_HOLD, LEVEL_SETTINGS, Limit, LimitChange,
-    Operation, Outcome,
+    ChangeAccess, ChangeLimits, LEVEL_MAX, LEVEL_SERVING_MIN, Limit, LimitChange, Operation, Outcome,
 };
 
 use super::clients::{Class, Client, Request};
@@ -25,10 +24,9 @@ fn expected_error(policy: Policy, class: Class, client: Client) -> Option<&'stat
         (Policy::Access, New) => Some("token"),
         // Unlike a repeated hold or a re-entry, a repeated `Acquire` is no renewal (M92).
         (Policy::Access, Repeated) => matches!(client, Client::GrpcAcquire | Client::Stream).then_some("token"),
-        (Policy::FormatLevel, New) => (client.is_native() || client == Client::RedisHash).then_some("level 5"),
         (Policy::Memory, New) => Some("memory-mib"),
         (Policy::Rate, New) => Some("rate limit"),
-        (Policy::Limits | Policy::FormatLevel | Policy::Memory | Policy::Rate, Repeated | Renewal | Release)
+        (Policy::Limits | Policy::Memory | Policy::Rate, Repeated | Renewal | Release)
         | (Policy::Access, Renewal | Release) => None,
     }
 }
@@ -43,7 +41,6 @@ async fn start_server(policy: Policy, level_max: u32) -> Server {
             with_timeout(bring_into_effect(policy, &server)).await;
             return server;
         }
-        Policy::FormatLevel => config.level_max = LEVEL_MIN_HOLD - 1,
         Policy::Memory => config.options.memory_max = Some(1 << 20),
         Policy::Limits | Policy::Access | Policy::Rate => {}
     }
@@ -54,16 +51,11 @@ async fn bring_into_effect(policy: Policy, server: &Server) {
     match policy {
         Policy::GracePeriod => while !http_get(server.http_addr, "/readyz").await.body.contains("was restored") {},
         Policy::Limits => {
-            // Below level 6, `apply` checks the hold count of a hash lock against the limit on values.
-            let level = server.node.state().level();
-            let limits =
-                Limit::ALL.into_iter().filter(|limit| level >= LEVEL_LOWERED_LIMITS || *limit != Limit::ValueBytesMax);
-            let changes = limits.map(|limit| LimitChange { limit, value: Some(limit.range().min) }).collect();
+            let changes = Limit::ALL.map(|limit| LimitChange { limit, value: Some(limit.range().min) }).to_vec();
             let outcome = server.administer(Operation::ChangeLimits(ChangeLimits { namespace: None, changes })).await;
             assert!(matches!(outcome, Outcome::LimitsChanged(_)), "{outcome:?}");
         }
         Policy::Access => server.change_access(ChangeAccess::RequireToken { enabled: true }).await,
-        Policy::FormatLevel => {}
         Policy::Memory => {
             let mut client = server.lock_client();
             for batch in 0..u32::MAX {
@@ -106,12 +98,7 @@ async fn check_cell(server: &Server, policy: Policy, class: Class, client: Clien
 
 /// Sends the next attempt of a queued request, which must reach the queue unless its client has lost access.
 async fn check_queued_cell(server: &Server, policy: Policy, client: Client, queued: Request) {
-    let is_hold = !matches!(client, Client::GrpcAcquire | Client::Stream);
-    let is_rejected = match policy {
-        Policy::GracePeriod | Policy::Access => true,
-        Policy::Limits => is_hold && server.node.state().level() < LEVEL_LOWERED_LIMITS,
-        Policy::FormatLevel | Policy::Memory | Policy::Rate => false,
-    };
+    let is_rejected = matches!(policy, Policy::GracePeriod | Policy::Access);
     // As a try-lock, the attempt leaves the queue.
     let reply = client.send(server, Class::Repeated, Request { attempt: 2, wait_ms: None, ..queued }).await;
     assert_eq!(reply.is_err(), is_rejected, "{policy:?}, queued, {client:?}: {reply:?}");
@@ -120,9 +107,8 @@ async fn check_queued_cell(server: &Server, policy: Policy, client: Client, queu
 
 async fn check_policy(policy: Policy, level: u32) {
     let server = start_server(policy, level).await;
-    let can_hold = |client: &Client| (policy, *client) != (Policy::FormatLevel, Client::RedisHash);
     let holders: Vec<_> = all_clients().map(|client| (client, new_request())).collect();
-    for (client, request) in holders.iter().filter(|(client, _)| policy != Policy::GracePeriod && can_hold(client)) {
+    for (client, request) in holders.iter().filter(|_| policy != Policy::GracePeriod) {
         client.send(&server, Class::New, *request).await.unwrap();
     }
     let natives = holders.iter().filter(|(client, _)| client.is_native());
@@ -143,11 +129,11 @@ async fn check_policy(policy: Policy, level: u32) {
     for &(client, held) in &holders {
         // A client also raises its attempt number after a rejection.
         for attempt in [1, 2] {
-            let request = Request { attempt, min_hold_ms: (policy == Policy::FormatLevel).into(), ..new_request() };
+            let request = Request { attempt, ..new_request() };
             check_cell(&server, policy, Class::New, client, request).await;
         }
         for class in [Class::Repeated, Class::Renewal, Class::Release] {
-            if can_hold(&client) && client.can_send(class) {
+            if client.can_send(class) {
                 check_cell(&server, policy, class, client, held).await;
             }
         }
@@ -157,7 +143,7 @@ async fn check_policy(policy: Policy, level: u32) {
 
 #[tokio::test]
 async fn each_policy_treats_each_class_alike_on_every_api() {
-    for level in LEVEL_SETTINGS..=LEVEL_MAX {
+    for level in LEVEL_SERVING_MIN..=LEVEL_MAX {
         for policy in Policy::ALL {
             Box::pin(check_policy(policy, level)).await;
         }

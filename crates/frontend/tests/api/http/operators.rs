@@ -6,7 +6,7 @@ use leasehold_state_machine::{ChangeAccess, Role};
 use serde_json::{Value, json};
 
 use super::client::{call_with_token, fetch_json, raw_request};
-use crate::server::{Server, ServerConfig, open_session_request, session_id};
+use crate::server::{Server, open_session_request, session_id};
 
 async fn start_with_password() -> Server {
     let console_password = Some(Secret::from("sesame"));
@@ -79,15 +79,6 @@ async fn admin_can_force_release_and_required_tokens_disable_password() {
             call_with_token(&server, "lht_boss", "session/close", &json!({"session": session_id(session)})).await;
         assert_eq!(close.json["closed"], true, "{close:?}");
     }
-}
-
-/// Below format level 3 a cluster does not support tokens, so an arbitrary token must not grant access.
-#[tokio::test]
-async fn token_is_rejected_at_level_without_access_control() {
-    let server = ServerConfig { level_max: 2, ..ServerConfig::default() }.start().await;
-    let (grant, _) = server.hold_lock("a").await;
-    let rejected = call_with_token(&server, "lht_made_up", "force-release", &force_release_body(grant.token)).await;
-    assert_eq!((rejected.status, rejected.reason()), (401, "TOKEN_NEEDED"));
 }
 
 #[tokio::test]

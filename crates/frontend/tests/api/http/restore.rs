@@ -6,7 +6,7 @@ use leasehold_consensus::RestoreOptions;
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
 use leasehold_proto::v1::operation::Operation;
-use leasehold_state_machine::{LEVEL_MAX, LEVEL_SETTINGS};
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_SERVING_MIN};
 use serde_json::{Value, json};
 
 use super::client::{call, call_ok};
@@ -53,7 +53,7 @@ async fn poll(server: &Server, after: &Value) -> Value {
 async fn every_api_rejects_revisions_of_lost_clusters() {
     let mut lost = Server::start().await;
     let mut revisions = Vec::new();
-    for level_max in [LEVEL_SETTINGS, LEVEL_MAX] {
+    for level_max in [LEVEL_SERVING_MIN, LEVEL_MAX] {
         revisions.push(lost.get_lock("a").await.revision);
         let restored = start_restored(ServerConfig { level_max, ..ServerConfig::default() }).await;
         for number in 0..=applied_index(&lost) {

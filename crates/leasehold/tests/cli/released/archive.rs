@@ -58,13 +58,12 @@ impl Archive {
         Nodes { local, secret_file }
     }
 
-    /// Starts the cluster `name` on its data directories.
-    pub(super) fn start_cluster(&self, name: &str) -> Nodes {
+    /// Prepares the cluster `name` on its data directories.
+    pub(super) fn prepare_cluster(&self, name: &str) -> Nodes {
         let mut nodes = self.prepare_nodes(name);
         for node in &mut nodes.local.nodes {
             node.data_dir = self.path(&format!("{name}/n{}", node.id));
         }
-        nodes.start();
         nodes
     }
 }
@@ -79,6 +78,10 @@ impl Nodes {
     pub(super) fn start(&mut self) {
         self.local.start_all().unwrap();
         self.wait_until_ready();
+    }
+
+    pub(super) fn start_node(&mut self, id: u64) {
+        self.local.node_mut(id).start().unwrap();
     }
 
     pub(super) fn wait_until_ready(&self) {

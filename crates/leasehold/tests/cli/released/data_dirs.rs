@@ -1,11 +1,14 @@
 //! Starts this build on the data directories of a release, and takes them through an upgrade.
 
-use leasehold_state_machine::{LEVEL_MAX, LEVEL_SETTINGS};
+use std::io::{self, Write as _};
+use std::net::TcpStream;
+
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_SERVING_MIN, LEVEL_SETTINGS};
 use serde_json::{Value, json};
 
 use super::archive::{Archive, Nodes};
 use super::recorded::{assert_matches, assert_same_sections, parse_backup};
-use crate::support::{assert_fails, run};
+use crate::support::{assert_fails, eventually_with_message, run, wait_until_ready};
 
 /// Returns the command that printed a file, and the JSON pointer of the part to compare.
 fn command_of(file: &str) -> (&'static [&'static str], &'static str) {
@@ -51,7 +54,8 @@ fn assert_recorded_outputs(archive: &Archive, nodes: &Nodes, id: u64, cluster: &
     }
 }
 
-/// Runs `check` on every node: at the release's format level, and again after `raise-level` and a crash of all nodes.
+/// Runs `check` on every node: at the lowest format level that serves, and again after `raise-level` and a crash of
+/// all nodes.
 fn check_through_upgrade(archive: &Archive, cluster: &str, check: impl Fn(&Nodes, u64)) -> Nodes {
     let check_all_nodes = |nodes: &Nodes, level: u32| {
         for id in 1..=3 {
@@ -60,8 +64,9 @@ fn check_through_upgrade(archive: &Archive, cluster: &str, check: impl Fn(&Nodes
             assert_eq!(nodes.run_at(id, &["cluster", "status", "-o", "json"]).json()["level"], level);
         }
     };
-    let mut nodes = archive.start_cluster(cluster);
-    check_all_nodes(&nodes, archive.level);
+    let mut nodes = archive.prepare_cluster(cluster);
+    nodes.start();
+    check_all_nodes(&nodes, archive.level.max(LEVEL_SERVING_MIN));
     nodes.run_at(1, &["cluster", "raise-level"]).expect_success();
     nodes.local.kill_all();
     nodes.start();
@@ -86,6 +91,42 @@ pub(super) fn locks_and_limits_are_kept(archive: &Archive) {
     assert_eq!(try_lock().code, 75, "the lock is still held");
     nodes.run_at(1, &["release", "bulk-10", &token_of(&held["holders"][0]).to_string()]).expect_success();
     assert!(token_of(&try_lock().expect_success().json()) > highest);
+}
+
+/// Returns the node's own response to a try-lock. A command would report the missing majority instead.
+fn post_hold(address: &str) -> io::Result<String> {
+    let body = r#"{"id": "9f8e7d6c5b4a39281706f5e4d3c2b1a7", "lock": "early"}"#;
+    let headers = format!("host: {address}\r\nconnection: close\r\ncontent-type: application/json");
+    let request = format!("POST /v1/hold HTTP/1.1\r\n{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    let mut stream = TcpStream::connect(address)?;
+    stream.write_all(request.as_bytes())?;
+    io::read_to_string(stream)
+}
+
+pub(super) fn majority_serves_without_the_third_node(archive: &Archive) {
+    let mut nodes = archive.prepare_cluster("three");
+    let http = |nodes: &Nodes, id| nodes.local.node(id).addresses.http.clone();
+    let level = |nodes: &Nodes, id| nodes.run_at(id, &["cluster", "status", "-o", "json"]).json()["level"].clone();
+    nodes.start_node(2);
+    if archive.level < LEVEL_SERVING_MIN {
+        let reason = format!("the cluster is at format level {}", archive.level);
+        let response = || post_hold(&http(&nodes, 2)).unwrap_or_else(|error| error.to_string());
+        eventually_with_message(response, || response().contains(&reason));
+    }
+    nodes.start_node(3);
+    for id in [2, 3] {
+        wait_until_ready(&http(&nodes, id));
+        assert_eq!(level(&nodes, id), archive.level.max(LEVEL_SERVING_MIN));
+        assert_recorded_outputs(archive, &nodes, id, "three");
+    }
+    assert_eq!(nodes.run_at(2, &["acquire", "bulk-10", "--try"]).code, 75, "the lock is still held");
+    nodes.run_at(2, &["acquire", "early", "--try", "--ttl", "1h"]).expect_success();
+
+    // The third node replays the raise.
+    nodes.start_node(1);
+    nodes.wait_until_ready();
+    assert_eq!(nodes.run_at(1, &["acquire", "early", "--try"]).code, 75);
+    assert_eq!(level(&nodes, 1), level(&nodes, 2));
 }
 
 pub(super) fn principals_are_kept(archive: &Archive) {

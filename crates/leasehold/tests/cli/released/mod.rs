@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 
 use self::archive::Archive;
 use self::backups::backup_is_restored;
-use self::data_dirs::{locks_and_limits_are_kept, principals_are_kept};
+use self::data_dirs::{locks_and_limits_are_kept, majority_serves_without_the_third_node, principals_are_kept};
 
 /// Declares the tests of each release, from its commit and its format level.
 macro_rules! releases {
@@ -20,6 +20,11 @@ macro_rules! releases {
             fn $test() {
                 super::$test(&super::Archive::unpack($commit, $level));
             })+
+
+            #[test]
+            fn majority_serves_without_the_third_node() {
+                super::majority_serves_without_the_third_node(&super::Archive::unpack($commit, $level));
+            }
         })+
     };
 }

@@ -20,7 +20,7 @@ pub(super) const USAGE: &str =
   --clock-ppm N clocks run up to so much fast or slow (500; above half of drift-max, 1000, leases may end early)
   --lying-disks syncs are reported and not done (what was acknowledged may be lost)
   --fixed-members  no node joins, leaves or loses its data, and no leadership is transferred
-  --level L     the format level of the cluster (drawn from the seed); at level 3, Hold breaks promises
+  --level L     the format level of the cluster (drawn from the seed), at least 8
   --round-trip MS  between sites; 0 is a single site (drawn from the seed: up to 300 in a third of the seeds)
   --websocket   every seed has clients on /v1/connect instead of Redis, Dapr and watches (default: even seeds without access tokens)
   --mutex BOOL  whether clients call Lock, Renew and Unlock; true rules out access tokens (3 of 7 seeds without access tokens)
