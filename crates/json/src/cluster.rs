@@ -24,7 +24,7 @@ pub struct StatusJson<'a> {
     #[serde(rename = "secret_round")]
     secret_rotation: Option<SecretRotation>,
     nodes: Vec<NodeJson<'a>>,
-    /// `None` if they were not requested, or the responding node is too old to report them.
+    /// `None` if they were not requested.
     redis_rejections: Option<RedisRejectionsJson<'a>>,
 }
 
@@ -48,7 +48,7 @@ struct NodeJson<'a> {
     divergence_index: Option<u64>,
     /// The node's software version. `None` if the node is unreachable or does not report it.
     version: Option<&'a str>,
-    /// Distinguishes builds of the same version. `None` if the node is unreachable, or too old to report it.
+    /// Distinguishes builds of the same version. `None` if the node is unreachable.
     build: Option<&'a str>,
     /// The node's Raft id. `None` if the responding node is too old to report it.
     member_id: Option<u64>,

@@ -273,9 +273,6 @@ impl Admission {
                  `leasehold cluster remove {number}`, and this node joins in its place"
             ));
         };
-        if response.membership_at.is_none() {
-            return Err(format!("node {number} runs an older build: upgrade it before you add a node"));
-        }
         // The voter derives its DNS domain from its own name for itself, which may differ from the leader's.
         let own_entry = response.members.into_iter().find(|entry| entry.node_id == id.0);
         let peer_address = own_entry.map_or(address, |entry| entry.peer_address);

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use leasehold_failpoints::failpoint;
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::LEVEL_MIN;
 use openraft::errors::{InitializeError, RaftError};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -307,8 +306,7 @@ impl Bootstrap {
         let is_initial_member = |node_number: &NodeNumber| !is_restore || *node_number == self.options.node_id;
         for (number, address) in self.options.peers.iter().filter(|(number, _)| is_initial_member(number)) {
             let (id, incarnation, client_address, level_max) = match survey.responses.get(number) {
-                // A build that does not report its format level supports only the first level.
-                Some(peer) => (peer.node_id, peer.incarnation, peer.address.clone(), peer.level_max.max(LEVEL_MIN)),
+                Some(peer) => (peer.node_id, peer.incarnation, peer.address.clone(), peer.level_max),
                 None => (own.node_id.0, own.incarnation, self.options.client_address.clone(), self.options.level_max),
             };
             let member = Member { peer_address: address.clone(), client_address, incarnation, level_max };

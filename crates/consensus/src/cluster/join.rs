@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use leasehold_proto::peer as pb;
 use pb::join_progress::State;
-use tonic::Code;
 
 use crate::cluster::bootstrap::{Bootstrap, BootstrapStep, MembershipState};
 use crate::cluster::peer_survey::PeerResponses;
@@ -40,10 +39,6 @@ impl Bootstrap {
         };
         let mut progress = match tokio::time::timeout(PROGRESS_TIMEOUT, call).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                let message = "the leader runs an older build that cannot add nodes: upgrade it";
-                return BootstrapStep::Joining(message.to_owned());
-            }
             Ok(Err(status)) => return BootstrapStep::Joining(format!("cannot reach the leader: {}", status.message())),
             Err(_) => return BootstrapStep::Joining("the leader is not responding".to_owned()),
         };
@@ -108,8 +103,7 @@ pub(crate) fn percent_applied(applied: u64, last: u64) -> u32 {
 /// Returns the leader according to the peers' responses.
 fn find_leader(responses: &PeerResponses) -> Option<(RaftId, Member)> {
     responses.values().find_map(|response| {
-        // An older build reports only whether it is the leader itself.
-        let id = response.leader.or((response.role() == pb::Role::Leader).then_some(response.node_id))?;
+        let id = response.leader?;
         let entry = response.members.iter().find(|member| member.node_id == id)?;
         let member =
             Member { peer_address: entry.peer_address.clone(), incarnation: entry.incarnation, ..Member::default() };

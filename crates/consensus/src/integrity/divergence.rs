@@ -15,8 +15,6 @@ mod verdict;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use leasehold_state_machine::LeaderStamp;
-
 use self::mismatch::{Hashes, Mismatch, MismatchAction};
 use self::verdict::compare;
 use super::{Action, Query};
@@ -25,8 +23,6 @@ use crate::storage::stop_marker::StopMarker;
 use crate::types::RaftId;
 
 pub(super) type StateHashesByIndex = BTreeMap<u64, StateHash>;
-/// A peer's state hashes by log index, each with the leader that wrote the entry.
-pub(crate) type PeerHashes = BTreeMap<u64, (Option<LeaderStamp>, u128)>;
 
 /// The results of comparing state hashes with one member.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -52,7 +48,7 @@ pub(super) struct HashReports {
     pub(super) voters: BTreeSet<RaftId>,
     pub(super) own_hashes: StateHashesByIndex,
     /// The hashes of every other member, or `None` if it did not respond.
-    pub(super) peer_hashes: BTreeMap<RaftId, Option<PeerHashes>>,
+    pub(super) peer_hashes: BTreeMap<RaftId, Option<StateHashesByIndex>>,
 }
 
 impl HashReports {
@@ -117,16 +113,16 @@ impl DivergenceCheck {
 /// Drops the peer's hashes at indexes where the two logs have different entries. Logs can differ after a data directory
 /// was rolled back. The states are then expected to differ, and `integrity::log_conflict` resolves the conflict in
 /// favor of the majority.
-fn filter_matching_entries(own: &StateHashesByIndex, peer_hashes: &PeerHashes) -> Hashes {
-    let is_same = |index: &u64, leader: Option<LeaderStamp>| {
-        own.get(index).zip(leader).is_none_or(|(own, leader)| own.leader == leader)
-    };
-    let matching = peer_hashes.iter().filter(|(index, (leader, _))| is_same(index, *leader));
-    matching.map(|(index, (_, hash))| (*index, *hash)).collect()
+fn filter_matching_entries(own: &StateHashesByIndex, peer_hashes: &StateHashesByIndex) -> Hashes {
+    let matching =
+        peer_hashes.iter().filter(|(index, peer)| own.get(*index).is_none_or(|own| own.leader == peer.leader));
+    matching.map(|(index, peer)| (*index, peer.hash)).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use leasehold_state_machine::LeaderStamp;
+
     use super::*;
 
     #[test]
@@ -135,17 +131,13 @@ mod tests {
         let own: StateHashesByIndex = [(64, 1), (128, 1), (192, 2)]
             .map(|(index, term)| (index, StateHash { leader: leader(term), hash: 7 }))
             .into();
-        let compared_indexes = |terms: [Option<u64>; 4]| {
-            let peer_hashes = (1_u64..).zip(terms).map(|(at, term)| (64 * at, (term.map(leader), 8))).collect();
+        let compared_indexes = |terms: [u64; 4]| {
+            let peer_hashes =
+                (1_u64..).zip(terms).map(|(at, term)| (64 * at, StateHash { leader: leader(term), hash: 8 })).collect();
             filter_matching_entries(&own, &peer_hashes).into_keys().collect::<Vec<_>>()
         };
-        assert_eq!(compared_indexes([Some(1), Some(1), Some(2), Some(9)]), [64, 128, 192, 256]);
-        assert_eq!(compared_indexes([Some(1), Some(3), Some(3), Some(3)]), [64, 256]);
-        assert_eq!(
-            compared_indexes([Some(1), Some(3), Some(2), Some(3)]),
-            [64, 192, 256],
-            "one log was repaired, but its state was not"
-        );
-        assert_eq!(compared_indexes([None; 4]), [64, 128, 192, 256], "an older build");
+        assert_eq!(compared_indexes([1, 1, 2, 9]), [64, 128, 192, 256]);
+        assert_eq!(compared_indexes([1, 3, 3, 3]), [64, 256]);
+        assert_eq!(compared_indexes([1, 3, 2, 3]), [64, 192, 256], "one log was repaired, but its state was not");
     }
 }

@@ -182,7 +182,7 @@ fn node_stops_only_if_conflicting_leader_has_majority_without_it() {
 /// This node's hash after entry 64 is 7. Nodes 2 and 3 report the given hashes.
 fn hash_reports(peer_hashes: [Option<u128>; 2]) -> HashReports {
     let leader = LeaderStamp { term: 1, node: 2 };
-    let peer_hashes = peer_hashes.map(|hash| hash.map(|hash| [(64, (Some(leader), hash))].into()));
+    let peer_hashes = peer_hashes.map(|hash| hash.map(|hash| [(64, StateHash { leader, hash })].into()));
     HashReports {
         voters: raft_ids(&[1, 2, 3]),
         own_hashes: [(64, StateHash { leader, hash: 7 })].into(),

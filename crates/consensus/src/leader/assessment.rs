@@ -52,35 +52,31 @@ impl Problem {
 #[derive(Debug, Clone)]
 pub(crate) struct Assessment {
     pub(crate) problems: BTreeSet<Problem>,
-    /// `None` for a build before 0.3.0, which is assumed to reach every node.
-    pub(crate) report: Option<Progress>,
+    pub(crate) report: Progress,
 }
 
 impl Assessment {
     /// A voter below the log index `index` is lagging.
     pub(crate) fn new(evidence: Evidence, index: u64, limits: Limits) -> Self {
-        let mut rules = vec![(Problem::Approved, evidence.is_approved)];
-        if let Some(report) = &evidence.report {
-            let disk = Disk::of(report, limits);
-            rules.extend([
-                (Problem::Stopping, report.is_stopping),
-                (Problem::HungDisk, disk.is_hung()),
-                (Problem::SlowDisk, disk.is_slow()),
-                (Problem::FullDisk, report.lacks_disk_space),
-                (Problem::UnwritableDisk, report.write_error.is_some()),
-                (Problem::NoDescriptors, report.lacks_descriptors),
-                (Problem::RejectsClients, report.rejects_clients),
-                (Problem::Starved, report.lacks_cpu),
-                (Problem::Detached, evidence.is_detached),
-                (Problem::Lagging, report.stored_index < index),
-                (Problem::Stalled, report.log_stall >= disk.hung_after()),
-                (Problem::SlowApply, report.applied_index < index),
-            ]);
-        } else {
-            rules.push((Problem::Lagging, evidence.index < index));
-        }
+        let report = evidence.report;
+        let disk = Disk::of(&report, limits);
+        let rules = [
+            (Problem::Approved, evidence.is_approved),
+            (Problem::Stopping, report.is_stopping),
+            (Problem::HungDisk, disk.is_hung()),
+            (Problem::SlowDisk, disk.is_slow()),
+            (Problem::FullDisk, report.lacks_disk_space),
+            (Problem::UnwritableDisk, report.write_error.is_some()),
+            (Problem::NoDescriptors, report.lacks_descriptors),
+            (Problem::RejectsClients, report.rejects_clients),
+            (Problem::Starved, report.lacks_cpu),
+            (Problem::Detached, evidence.is_detached),
+            (Problem::Lagging, report.stored_index < index),
+            (Problem::Stalled, report.log_stall >= disk.hung_after()),
+            (Problem::SlowApply, report.applied_index < index),
+        ];
         let problems = rules.into_iter().filter_map(|(problem, applies)| applies.then_some(problem)).collect();
-        Self { problems, report: evidence.report }
+        Self { problems, report }
     }
 
     /// Returns whether the cluster can rely on the voter.
@@ -107,12 +103,11 @@ impl Assessment {
 
     /// Returns whether leadership may be transferred to the voter, which is one of `voters`.
     pub(crate) fn can_lead(&self, voters: &BTreeSet<RaftId>) -> bool {
-        let is_suitable = |report: &Progress| {
-            !report.is_backing_off && 2 * (1 + report.reachable_peers.intersection(voters).count()) > voters.len()
-        };
+        let reaches_quorum = 2 * (1 + self.report.reachable_peers.intersection(voters).count()) > voters.len();
         // A leader needs no clients of its own, and a leak of connections usually affects all nodes.
         self.problems.iter().all(|problem| *problem == Problem::RejectsClients)
-            && self.report.as_ref().is_none_or(is_suitable)
+            && !self.report.is_backing_off
+            && reaches_quorum
     }
 }
 
@@ -150,8 +145,7 @@ impl Voters {
 
     /// Returns the assessed voters whose link with `id` fails in at least one direction.
     pub(crate) fn unlinked_peers(&self, id: RaftId) -> impl Iterator<Item = RaftId> {
-        let reaches =
-            |from, to| self.assessed[&from].report.as_ref().is_none_or(|report| report.reachable_peers.contains(&to));
+        let reaches = |from, to| self.assessed[&from].report.reachable_peers.contains(&to);
         self.assessed.keys().copied().filter(move |peer| *peer != id && !(reaches(id, *peer) && reaches(*peer, id)))
     }
 

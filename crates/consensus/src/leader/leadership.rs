@@ -234,11 +234,8 @@ impl Leadership {
     /// openraft reports it as the leader for good, and sends no heartbeats. It still needs the reports to exit (M124).
     pub(crate) fn recent_evidence(&self, age_max: Duration) -> BTreeMap<RaftId, Evidence> {
         let is_leader = self.role() == Role::Leader;
-        let matched = self.raft.data_metrics().borrow_watched().replication.clone();
         let peers = if is_leader { self.responsive_peers() } else { self.network.peer_stats.peers() };
-        let index = |id| matched.as_ref().and_then(|all| *all.get(&id)?).map_or(0, |last| last.index);
-        let evidence = |id, peer: &PeerStats| Some(Evidence { index: index(id), ..peer.recent_evidence(age_max)? });
-        peers.into_iter().filter_map(|(id, peer)| Some((id, evidence(id, &peer)?))).collect()
+        peers.into_iter().filter_map(|(id, peer)| Some((id, peer.recent_evidence(age_max)?))).collect()
     }
 
     /// Ignores the appends of a deposed leader.

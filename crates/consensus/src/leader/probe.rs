@@ -127,13 +127,10 @@ impl Prober {
         let voters: BTreeSet<RaftId> = membership.voter_ids().collect();
         let assess = |index| Assessment::new(response.into(), index, self.leadership.limits());
         let is_healthy = required_index.is_some_and(|index| assess(index).can_lead(&voters));
-        // A build before 0.3.0 reports its links only here.
-        let reached = response.round_trips.iter().filter(|to| voters.iter().any(|voter| voter.number() == to.node));
-        let reaches_quorum = 2 * (1 + reached.count()) > voters.len();
         Some(ProbeReport {
             clock_offset_ms: peer_ms.zip(own_ms).map(|(peer, own)| peer - own),
             leader_priority: response.leader_priority,
-            can_lead: is_voter && has_same_leader && is_healthy && reaches_quorum,
+            can_lead: is_voter && has_same_leader && is_healthy,
         })
     }
 

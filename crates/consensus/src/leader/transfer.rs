@@ -176,7 +176,7 @@ pub(super) fn best_successor_with(leadership: &Leadership, is_suitable: impl Fn(
     let followers = metrics.replication.iter().flatten().filter(|(id, _)| **id != metrics.id && voters.contains(id));
     let can_lead = |id| evidence.get(id).map(|known| Assessment::new(known.clone(), index, limits).can_lead(&voters));
     let followers = followers.filter(|(_, matched)| matched.is_some());
-    let report = |id| evidence.get(id).and_then(|known| known.report.as_ref());
+    let report = |id| evidence.get(id).map(|known| &known.report);
     let has_suitable_disk = |id| report(id).is_none_or(|report| is_suitable(Disk::of(report, limits)));
     followers.max_by_key(|(id, matched)| (can_lead(*id), has_suitable_disk(*id), **matched)).map(|(id, _)| *id)
 }

@@ -53,8 +53,7 @@ impl RaftInstance {
         let mut members = self.query_members().await;
         let other_leader = find_other_leader(&members, known_leader);
         if let Some(leader) = other_leader {
-            let index = leader.progress.as_ref().map_or(leader.applied, |report| report.catch_up_index);
-            catch_up_index = Some(index).filter(|index| *index > 0);
+            catch_up_index = leader.progress.as_ref().map(|report| report.catch_up_index).filter(|index| *index > 0);
         }
         // This node may have learned of that leader during the query.
         let is_detached = other_leader.is_some_and(|it| Some(it.raft_id) != *self.leadership.known_leader().borrow());
@@ -62,7 +61,7 @@ impl RaftInstance {
             let is_detached = is_detached && member.raft_id == *self.raft.node_id();
             (
                 member.raft_id,
-                Evidence { index: member.applied, report: member.progress.clone(), is_detached, is_approved: false },
+                Evidence { report: member.progress.clone().unwrap_or_default(), is_detached, is_approved: false },
             )
         });
         let health = self.stalls.health(evidence.collect(), catch_up_index);
@@ -118,7 +117,7 @@ impl RaftInstance {
         let report = if leader == *self.raft.node_id() {
             self.stalls.progress()
         } else {
-            self.network.peer_stats.for_peer(leader).recent_evidence(limits.echo_report_age())?.report?
+            self.network.peer_stats.for_peer(leader).recent_evidence(limits.echo_report_age())?.report
         };
         (report.log_stall >= limits.reported_stall()).then(|| {
             format!("the leader, node {}, commits no entries: check the nodes' disks and links", leader.number())

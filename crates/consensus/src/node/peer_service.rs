@@ -435,10 +435,6 @@ impl Peer for PeerService {
         let message = request.into_inner();
         let from = convert::vote_from_pb(message.from).map_err(malformed_status)?;
         let last = message.last.map(convert::log_id_from_pb).transpose().map_err(malformed_status)?;
-        if RaftId(message.to) == from.leader_id.node_id {
-            self.failover.notify_leader_gone(from);
-            return Ok(Response::new(pb::TransferLeaderResponse {}));
-        }
         if !message.automatic && RaftId(message.to) == *self.raft.node_id() {
             self.leadership.record_manual_transfer(from);
         }

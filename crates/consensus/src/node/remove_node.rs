@@ -98,14 +98,8 @@ impl RaftInstance {
             return RemoveOutcome::NotLeader;
         };
         let request = self.transport.request_to(leader, &member, pb::RemoveRequest { node, force });
-        let response = match client.remove(request).await {
-            Ok(response) => response.into_inner(),
-            Err(status) if status.code() == tonic::Code::Unimplemented => {
-                let reason = "the leader runs an older build that cannot remove nodes: upgrade it";
-                return RemoveOutcome::Rejected(reason.to_owned());
-            }
-            Err(_) => return RemoveOutcome::NotLeader,
-        };
+        let Ok(response) = client.remove(request).await else { return RemoveOutcome::NotLeader };
+        let response = response.into_inner();
         match response.outcome() {
             Wire::Removed => RemoveOutcome::Removed,
             Wire::Unknown => RemoveOutcome::UnknownNode(response.why),

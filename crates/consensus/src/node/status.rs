@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use leasehold_platform::tls::expiry_warning;
 use leasehold_proto::peer as pb;
-use leasehold_state_machine::{ClusterId, FencingToken, LEVEL_MIN, LogTime};
+use leasehold_state_machine::{ClusterId, FencingToken, LogTime};
 
 use crate::cluster::bootstrap::MembershipState;
 use crate::cluster::join::percent_applied;
@@ -296,8 +296,7 @@ async fn query_member(transport: &Transport, id: RaftId, member: Member) -> Node
         suspends_priorities: response.suspends_priorities,
         address: response.address,
         applied: response.applied,
-        // A build that does not report its format level supports only the first level.
-        level_max: response.level_max.max(LEVEL_MIN),
+        level_max: response.level_max,
         is_up: true,
         version: response.version,
         encryption: response.encryption,

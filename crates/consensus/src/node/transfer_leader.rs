@@ -2,7 +2,6 @@
 
 use leasehold_proto::peer as pb;
 use tokio::time::Instant;
-use tonic::Code;
 
 use super::{Node, RaftInstance};
 use crate::leader::transfer::{TransferInitiator, transfer_leadership};
@@ -48,12 +47,6 @@ pub enum TransferLeaderError {
         /// The lag, in entries.
         lag: u64,
     },
-    /// The leader's build is too old to support the request.
-    #[error(
-        "node {leader} is the leader, but its build cannot transfer leadership on request: stop it to trigger a \
-         transfer"
-    )]
-    Unsupported { leader: NodeNumber },
     /// The node did not become the leader in time.
     #[error("node {node} did not take over in time; {}", describe_leader(*.leader))]
     Failed {
@@ -122,7 +115,7 @@ impl Node {
         };
         let result = tokio::time::timeout_at(deadline, instance.request_transfer(leader_id, &member, successor)).await;
         let leader =
-            result.unwrap_or(Ok(None))?.or_else(|| *instance.leadership.known_leader().borrow()).map(RaftId::number);
+            result.unwrap_or(None).or_else(|| *instance.leadership.known_leader().borrow()).map(RaftId::number);
         if leader == Some(node) {
             tracing::info!(leader, before = previous_leader, "transferred leadership on request");
             return Ok(LeaderChange { leader: node, previous_leader });
@@ -133,21 +126,18 @@ impl Node {
 
 impl RaftInstance {
     /// Requests that `leader` transfer leadership to `to`. Returns the leader afterward, if known.
-    async fn request_transfer(&self, leader: RaftId, member: &Member, to: RaftId) -> TransferResult<Option<RaftId>> {
+    async fn request_transfer(&self, leader: RaftId, member: &Member, to: RaftId) -> Option<RaftId> {
         if leader == *self.raft.node_id() {
-            return Ok(transfer_leadership(&self.leadership, Some(to), TransferInitiator::Operator).await);
+            return transfer_leadership(&self.leadership, Some(to), TransferInitiator::Operator).await;
         }
-        let Ok(mut client) = self.transport.member_client(leader, member, ConnectionPurpose::Control) else {
-            return Ok(None);
-        };
+        let mut client = self.transport.member_client(leader, member, ConnectionPurpose::Control).ok()?;
         let request = self.transport.request_to(leader, member, pb::HandOverRequest { to: to.0 });
         let leader = leader.number();
         match client.hand_over(request).await {
-            Ok(response) => Ok(response.into_inner().leader.map(RaftId)),
-            Err(status) if status.code() == Code::Unimplemented => Err(TransferLeaderError::Unsupported { leader }),
+            Ok(response) => response.into_inner().leader.map(RaftId),
             Err(status) => {
                 tracing::warn!(leader, %status, "the leadership transfer request to the leader failed");
-                Ok(None)
+                None
             }
         }
     }

@@ -114,7 +114,7 @@ impl AppendTracker {
         match result {
             Ok(Some(mut response)) => {
                 if let Some(report) = response.progress.take() {
-                    self.peer_stats.record_report(Some(report));
+                    self.peer_stats.record_report(report);
                 }
                 self.progress.pending_requests.fetch_sub(1, Ordering::AcqRel);
                 self.peer_stats.set_out_of_memory(response.without_memory);

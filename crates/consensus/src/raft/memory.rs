@@ -4,7 +4,7 @@
 //! more locks, the kernel would kill that voter after every restart. Followers report their memory status in append
 //! responses. The leader includes any out-of-memory voter in its appends, and all nodes then reject new locks.
 //!
-//! Nodes that run older builds or are unresponsive are assumed to have enough memory.
+//! Nodes that are unresponsive are assumed to have enough memory.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -24,8 +24,8 @@ pub(crate) struct PeerStats {
     out_of_memory: AtomicBool,
     /// Whether its last response reported that no client subscribes to its events.
     without_subscribers: watch::Sender<bool>,
-    /// The peer's last report, and when it arrived. The report is `None` if the peer has shown that it sends none.
-    progress: Mutex<Option<(Instant, Option<Progress>)>>,
+    /// The peer's last report, and when it arrived.
+    progress: Mutex<Option<(Instant, Progress)>>,
 }
 
 impl Default for PeerStats {
@@ -63,16 +63,15 @@ impl PeerStats {
         self.without_subscribers.subscribe()
     }
 
-    /// `None` records that the peer runs a build before 0.3.0.
-    pub(crate) fn record_report(&self, report: Option<pb::Progress>) {
-        *self.progress.lock() = Some((now(), report.map(Progress::from)));
+    pub(crate) fn record_report(&self, report: pb::Progress) {
+        *self.progress.lock() = Some((now(), report.into()));
     }
 
     /// Returns `None` if nothing recent is known about the peer.
     pub(crate) fn recent_evidence(&self, age_max: Duration) -> Option<Evidence> {
         let progress = self.progress.lock();
         let (_, report) = progress.as_ref().filter(|(at, _)| at.elapsed() <= age_max)?;
-        Some(Evidence { report: report.clone(), ..Evidence::default() })
+        Some(report.clone().into())
     }
 
     fn elapsed_micros(&self) -> u64 {

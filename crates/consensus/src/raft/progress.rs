@@ -14,9 +14,6 @@ pub(crate) struct Progress {
     pub(crate) applied_index: u64,
     /// The last log index that is on disk.
     pub(crate) stored_index: u64,
-    /// How long ago the current leader last got entries or a part of a snapshot through to this node. Only a leader
-    /// of version 0.4.0 reads it.
-    pub(crate) append_age: Option<Duration>,
     /// Nodes below this index are lagging, in the reporting node's view.
     pub(crate) catch_up_index: u64,
     /// How long the current sync of the log has been running.
@@ -50,9 +47,7 @@ pub(crate) struct Progress {
 /// What is known about a voter that has responded recently.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Evidence {
-    /// Stands in for the indexes of a build before 0.3.0, which sends no report.
-    pub(crate) index: u64,
-    pub(crate) report: Option<Progress>,
+    pub(crate) report: Progress,
     /// Whether the cluster has a leader that it does not follow.
     pub(crate) is_detached: bool,
     /// Whether `cluster can-stop` has approved its stop. Only a removal considers this.
@@ -61,13 +56,13 @@ pub(crate) struct Evidence {
 
 impl From<Progress> for Evidence {
     fn from(report: Progress) -> Self {
-        Self { report: Some(report), ..Self::default() }
+        Self { report, ..Self::default() }
     }
 }
 
 impl From<&pb::IdentifyResponse> for Evidence {
     fn from(response: &pb::IdentifyResponse) -> Self {
-        Self { index: response.applied, report: response.progress.clone().map(Progress::from), ..Self::default() }
+        Progress::from(response.progress.clone().unwrap_or_default()).into()
     }
 }
 
@@ -76,8 +71,7 @@ impl From<pb::Progress> for Progress {
         let duration = |ms: u32| Duration::from_millis(ms.into());
         Self {
             applied_index: message.durable_index,
-            stored_index: message.stored_index.max(message.durable_index),
-            append_age: message.append_age_ms.map(duration),
+            stored_index: message.stored_index,
             catch_up_index: message.catch_up_index,
             disk_stall: duration(message.disk_stall_ms),
             last_sync: duration(message.last_sync_ms),
@@ -102,7 +96,6 @@ impl From<Progress> for pb::Progress {
         Self {
             durable_index: progress.applied_index,
             stored_index: progress.stored_index,
-            append_age_ms: progress.append_age.map(ms),
             catch_up_index: progress.catch_up_index,
             disk_stall_ms: ms(progress.disk_stall),
             last_sync_ms: ms(progress.last_sync),
@@ -110,7 +103,6 @@ impl From<Progress> for pb::Progress {
             leader_stall_ms: ms(progress.leader_stall),
             reachable_peers: progress.reachable_peers.into_iter().map(|id| id.0).collect(),
             is_backing_off: progress.is_backing_off,
-            step_down_delay_ms: 0,
             lacks_cpu: progress.lacks_cpu,
             lacks_disk_space: progress.lacks_disk_space || progress.write_error.is_some(),
             write_error: progress.write_error,

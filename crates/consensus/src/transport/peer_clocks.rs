@@ -75,7 +75,7 @@ impl PeerClocks {
         Self { clock, readings: Mutex::default(), reread_requested: Notify::new(), readings_updated: Notify::new() }
     }
 
-    /// Records the wall-clock time from a peer's response that has just arrived. Older builds report 0, which is
+    /// Records the wall-clock time from a peer's response that has just arrived. 0 stands for no reading, and is
     /// ignored.
     pub(crate) fn record(&self, id: RaftId, unix_ms: u64) {
         if unix_ms == 0 {
@@ -225,7 +225,7 @@ impl ClockReading {
     }
 }
 
-/// Returns this node's wall clock as reported to peers. Never returns 0, which denotes an older build.
+/// Returns this node's wall clock as reported to peers. Never returns 0, which stands for no reading.
 pub(crate) fn unix_ms(clock: &Clock) -> u64 {
     u64::try_from(clock.unix_time().as_millis()).unwrap_or(u64::MAX).max(1)
 }

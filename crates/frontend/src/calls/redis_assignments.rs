@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_consensus::{NodeNumber, PeerQueryError};
+use leasehold_consensus::NodeNumber;
 use prost::Message;
 
 use super::CallHandler;
@@ -41,18 +41,12 @@ impl AssignmentTable {
 }
 
 impl CallHandler {
-    /// Exchanges tables with the other nodes. Returns those that run an older build, which has no table.
-    pub(crate) async fn exchange_redis_assignments(&self) -> Vec<NodeNumber> {
+    /// Exchanges tables with the other nodes.
+    pub(crate) async fn exchange_redis_assignments(&self) {
         let request = [REDIS_ASSIGNMENTS, &self.redis_assignments.lock().encode_to_vec()].concat();
-        let mut older_nodes = Vec::new();
-        for (node, response) in self.query_peers(&request).await {
-            match response {
-                Ok(table) => self.redis_assignments.lock().merge(&table),
-                Err(PeerQueryError::Unsupported) => older_nodes.push(node),
-                Err(PeerQueryError::Unreachable) => {}
-            }
+        for table in self.query_peers(&request).await.into_iter().filter_map(|(_, response)| response.ok()) {
+            self.redis_assignments.lock().merge(&table);
         }
-        older_nodes
     }
 
     /// Merges the encoded table of another node, and returns the result.

@@ -96,7 +96,7 @@ fn transfer_error_parts(error: &TransferLeaderError) -> (Code, &'static str, Str
         TransferLeaderError::Unreachable { .. } => "MEMBER_SILENT",
         TransferLeaderError::Lagging { .. } => "MEMBER_BEHIND",
         TransferLeaderError::SingleNode | TransferLeaderError::NotVoter { .. } => "CANNOT_LEAD",
-        TransferLeaderError::Failed { .. } | TransferLeaderError::Unsupported { .. } => "NOT_TRANSFERRED",
+        TransferLeaderError::Failed { .. } => "NOT_TRANSFERRED",
     };
     (Code::FailedPrecondition, reason, "node".into())
 }

@@ -162,12 +162,8 @@ pub struct Progress {
     pub is_stopping: bool,
     #[prost(uint64, tag = "12")]
     pub stored_index: u64,
-    #[prost(uint32, optional, tag = "13")]
-    pub append_age_ms: ::core::option::Option<u32>,
     #[prost(bool, tag = "14")]
     pub lacks_disk_space: bool,
-    #[prost(uint32, tag = "15")]
-    pub step_down_delay_ms: u32,
     #[prost(bool, tag = "16")]
     pub lacks_memory: bool,
     #[prost(string, optional, tag = "17")]

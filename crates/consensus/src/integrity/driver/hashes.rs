@@ -10,7 +10,7 @@ use leasehold_state_machine::LeaderStamp;
 use super::Integrity;
 use crate::apply::published::PublishedState;
 use crate::apply::state_hashes::{self, StateHash};
-use crate::integrity::divergence::{HashReports, PeerHashes, StateHashesByIndex};
+use crate::integrity::divergence::{HashReports, StateHashesByIndex};
 use crate::integrity::{Event, Query};
 use crate::raft::membership;
 use crate::transport::ConnectionPurpose;
@@ -47,11 +47,11 @@ impl Integrity {
         &self,
         peers: &[(RaftId, Member)],
         after: impl Fn(RaftId) -> u64,
-    ) -> BTreeMap<RaftId, Option<PeerHashes>> {
+    ) -> BTreeMap<RaftId, Option<StateHashesByIndex>> {
         let requests = peers.iter().map(|(id, member)| async {
             let mut client = self.transport.member_client(*id, member, ConnectionPurpose::Control).ok()?;
             let request = self.transport.request_to(*id, member, pb::StateHashesRequest { after: after(*id) });
-            // Skip a member that is unreachable, runs an older build, or belongs to another cluster.
+            // Skip a member that is unreachable or belongs to another cluster.
             let timeout = self.transport.timing.call_timeout(REQUEST_TIMEOUT);
             Some(from_pb(tokio::time::timeout(timeout, client.state_hashes(request)).await.ok()?.ok()?.into_inner()))
         });
@@ -59,15 +59,14 @@ impl Integrity {
     }
 }
 
-/// Converts a peer's response, ignoring any hashes beyond the per-response limit. Older builds do not report which
-/// leader wrote each entry.
-pub(crate) fn from_pb(response: pb::StateHashesResponse) -> PeerHashes {
+/// Converts a peer's response, ignoring any hashes beyond the per-response limit.
+pub(crate) fn from_pb(response: pb::StateHashesResponse) -> StateHashesByIndex {
     let hashes = response.hashes.into_iter().take(state_hashes::HASHES_PER_RESPONSE_MAX + 1);
     let convert = |hash: pb::StateHash| {
-        let leader = hash.leader.map(|leader| LeaderStamp { term: leader.term, node: leader.node });
-        (hash.index, (leader, u128::from(hash.high) << 64 | u128::from(hash.low)))
+        let leader = hash.leader.map(|leader| LeaderStamp { term: leader.term, node: leader.node })?;
+        Some((hash.index, StateHash { leader, hash: u128::from(hash.high) << 64 | u128::from(hash.low) }))
     };
-    hashes.map(convert).collect()
+    hashes.filter_map(convert).collect()
 }
 
 /// Builds the response to a peer: the recorded hashes after index `after`, plus the hash at the last applied entry.

@@ -23,7 +23,7 @@ pub(super) enum Event {
     Tick,
     /// An append stream from the leader has failed.
     StreamBroken,
-    /// A leader has exited, or runs an older build and has stepped down. This node may follow another one by now.
+    /// A leader has exited. This node may follow another one by now.
     LeaderGone { is_current: bool },
 }
 

@@ -67,7 +67,7 @@ impl FailoverDriver {
         self.stream_broken.notify_one();
     }
 
-    pub(crate) fn notify_leader_gone(&self, vote: Vote) {
+    fn notify_leader_gone(&self, vote: Vote) {
         self.revoked_lease.record(vote, self.now());
         self.leader_gone.send_replace(Some(vote));
     }

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use leasehold_proto::peer as pb;
-use tonic::Code;
 
 use super::monitor::StallMonitor;
 use crate::raft::membership;
@@ -70,9 +69,9 @@ async fn send_echo(monitor: &StallMonitor, id: RaftId, member: &Member) -> bool 
     // The second timeout applies while the round trip is unknown.
     let timeout = monitor.leadership.limits().response_timeout().max(transport.timing.call_timeout(Duration::ZERO));
     match tokio::time::timeout(timeout, call).await {
-        Ok(Ok(response)) => network.peer_stats.for_peer(id).record_report(response.into_inner().progress),
-        // The peer runs an older build.
-        Ok(Err(status)) if status.code() == Code::Unimplemented => network.peer_stats.for_peer(id).record_report(None),
+        Ok(Ok(response)) => {
+            network.peer_stats.for_peer(id).record_report(response.into_inner().progress.unwrap_or_default())
+        }
         _ => {
             transport.handle_rpc_error(id, member, purpose);
             return false;

@@ -127,7 +127,6 @@ impl StallMonitor {
         Progress {
             applied_index,
             stored_index: syncs.stored_index,
-            append_age: Some(timers.appends.stall),
             catch_up_index,
             disk_stall: timers.disk.stall,
             last_sync: syncs.last_duration,

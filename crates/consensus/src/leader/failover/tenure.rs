@@ -62,7 +62,7 @@ impl Tenure {
     /// - **Its disk hangs,** and the followers are a quorum without it. They cannot see the fault, but the cluster has
     ///   no redundancy left, and the leader's unwritten log grows.
     /// - **A majority does not reach it,** so the commands of their clients do not arrive. The followers normally
-    ///   challenge it, and get the time for that first. Those before 0.5.0 cannot.
+    ///   challenge it, and get the time for that first.
     ///
     /// It resigns only if the others can serve. Otherwise a cluster that still commits would be left without a leader.
     /// Over its disk, it resigns only if theirs are clearly faster, because its clients are still being served.

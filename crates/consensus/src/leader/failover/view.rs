@@ -68,8 +68,7 @@ impl View<'_> {
     /// Returns whether a quorum reports that it does not reach this node. A peer without a recent report does not
     /// count, so a leader that is merely cut off from everyone is not unreachable in this sense: it has no quorum.
     pub(super) fn is_unreachable(&self) -> bool {
-        let is_cut_off = |report: &Progress| !report.reachable_peers.contains(&self.id);
-        let cut_off = self.peers.iter().filter(|(_, peer)| peer.report.as_ref().is_some_and(is_cut_off));
+        let cut_off = self.peers.iter().filter(|(_, peer)| !peer.report.reachable_peers.contains(&self.id));
         is_quorum(&self.voter_sets, &cut_off.map(|(id, _)| *id).collect())
     }
 
@@ -79,19 +78,17 @@ impl View<'_> {
         self.can_others_serve_on(|_| true)
     }
 
-    /// Like [`Self::can_others_serve`], but counts only the voters with a suitable disk. That of a build before 0.3.0
-    /// is unknown, and counts.
+    /// Like [`Self::can_others_serve`], but counts only the voters with a suitable disk.
     pub(super) fn can_others_serve_on(&self, is_suitable: impl Fn(Disk) -> bool) -> bool {
         invariant!(!self.peers.contains_key(&self.id), "a node is not among its own peers");
         let others = Voters::assess(self.voter_sets.clone(), self.peers.clone(), self.catch_up_index, self.limits);
-        let has_suitable_disk = |report: &Progress| is_suitable(Disk::of(report, self.limits));
-        others.spare(|_, voter| voter.can_commit() && voter.report.as_ref().is_none_or(has_suitable_disk)).is_some()
+        others.spare(|_, voter| voter.can_commit() && is_suitable(Disk::of(&voter.report, self.limits))).is_some()
     }
 
     /// Returns how long the next sync of each responding voter will probably take. An election waits for that (M70).
     pub(super) fn expected_syncs(&self) -> Vec<Duration> {
         let peers = self.peers.iter().filter(|(id, _)| self.voter_sets.iter().any(|voters| voters.contains(id)));
-        let reports = peers.filter_map(|(_, peer)| peer.report.as_ref()).chain([&self.own]);
+        let reports = peers.map(|(_, peer)| &peer.report).chain([&self.own]);
         reports.filter_map(|report| Disk::of(report, self.limits).expected_sync()).collect()
     }
 }

@@ -99,7 +99,7 @@ impl ClusterHealth {
             format!("node {node} has no working link with {} ({LINK_REMEDY})", format_nodes(peers))
         };
         let Some(voter) = voters.assessed.get(&id) else {
-            let mut reports = voters.assessed.values().filter_map(|voter| voter.report.as_ref());
+            let mut reports = voters.assessed.values().map(|voter| &voter.report);
             let is_running = reports.any(|report| report.reachable_peers.contains(&id));
             return Some(if is_running && self.lost_peers.contains(&id) {
                 broken_links(&[self.observer.number()])
@@ -130,7 +130,7 @@ fn describe(problem: Problem, node: NodeNumber, voter: &Assessment) -> String {
         Problem::SlowDisk => format!("the disk of node {node} takes seconds per write ({DISK_REMEDY})"),
         Problem::FullDisk => format!("the disk of node {node} is full ({SPACE_REMEDY})"),
         Problem::UnwritableDisk => {
-            let error = voter.report.as_ref().and_then(|report| report.write_error.as_deref()).unwrap_or_default();
+            let error = voter.report.write_error.as_deref().unwrap_or_default();
             format!("node {node} cannot write new files: {error} ({WRITE_REMEDY})")
         }
         Problem::NoDescriptors => format!("node {node} is out of file descriptors ({DESCRIPTORS_REMEDY})"),

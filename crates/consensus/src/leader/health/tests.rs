@@ -20,7 +20,6 @@ enum Fault {
     Detached(u64),
     /// The first node cannot reach the second.
     Cut(u64, u64),
-    OldBuild(u64),
     Starved(u64),
     NoDescriptors(u64),
     RejectsClients(u64),
@@ -33,7 +32,7 @@ use Fault::*;
 fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
     let voters: BTreeSet<RaftId> = (1..=size).map(RaftId).collect();
     let report = Progress { applied_index: 9, stored_index: 9, reachable_peers: voters.clone(), ..Progress::default() };
-    let healthy = Evidence { index: 9, ..report.into() };
+    let healthy = Evidence::from(report);
     let mut evidence: BTreeMap<_, _> = voters.iter().map(|id| (*id, healthy.clone())).collect();
     let (mut lost_peers, mut out_of_memory) = (BTreeSet::new(), BTreeSet::new());
     let limits = Limits::new(Duration::ZERO, Duration::ZERO);
@@ -48,7 +47,6 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
         | Stalled(id)
         | Detached(id)
         | Cut(id, _)
-        | OldBuild(id)
         | Starved(id)
         | Stopping(id)
         | NoMemory(id)
@@ -56,14 +54,14 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
         | Unwritable(id)
         | NoDescriptors(id)) = *fault;
         let voter = evidence.get_mut(&RaftId(id)).unwrap();
-        let report = voter.report.as_mut().unwrap();
+        let report = &mut voter.report;
         match *fault {
             Down(_) => drop(evidence.remove(&RaftId(id))),
             Lost(_) => lost_peers.extend(evidence.remove_entry(&RaftId(id)).map(|(id, _)| id)),
             HungDisk(_) => report.disk_stall = Duration::from_millis(1_500),
             SlowDisk(_) => report.last_sync = Duration::from_millis(1_500),
             FullDisk(_) => report.lacks_disk_space = true,
-            Lagging(_) => (report.stored_index, report.applied_index, voter.index) = (8, 8, 8),
+            Lagging(_) => (report.stored_index, report.applied_index) = (8, 8),
             SlowApply(_) => report.applied_index = 8,
             Stalled(_) => report.log_stall = Duration::from_millis(1_500),
             Detached(_) => voter.is_detached = true,
@@ -74,7 +72,6 @@ fn cluster(size: u64, faults: &[Fault]) -> ClusterHealth {
             Unwritable(_) => report.write_error = Some("quota".to_owned()),
             NoMemory(_) => assert!(out_of_memory.insert(id)),
             Stopping(_) => report.is_stopping = true,
-            OldBuild(_) => voter.report = None,
         }
     }
     let voters = Voters::assess(vec![voters], evidence, 9, limits);
@@ -125,8 +122,6 @@ fn tolerance_stops_and_problems_follow_from_disks_indexes_and_links() {
         (3, &[Lost(3)], Some(0), &[3], "node 3 has no working link with node 1"),
         (5, &[Cut(1, 2)], Some(1), &[1, 2, 3, 4, 5], "node 2 has no working link with node 1"),
         (5, &[Cut(1, 2), Lagging(5)], Some(0), &[1, 2, 5], "node 2 has no working link with node 1; node 5 is lagging"),
-        (3, &[OldBuild(2), OldBuild(3)], Some(1), &[1, 2, 3], ""),
-        (3, &[Lagging(2), OldBuild(2)], Some(0), &[2], "node 2 is lagging"),
     ];
     for &(size, faults, tolerated, stoppable, problems) in table {
         let health = cluster(size, faults);

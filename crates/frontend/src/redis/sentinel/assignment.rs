@@ -17,8 +17,6 @@ pub(super) struct Topology {
     /// Whether this node has a leader. If not, it may be the one that is partitioned.
     pub(super) has_leader: bool,
     pub(super) quorum: usize,
-    /// Whether an available node runs an older build, which always names a client's first choice.
-    pub(super) has_older_node: bool,
 }
 
 /// The endpoints of a Sentinel client's connection.
@@ -34,14 +32,14 @@ impl SentinelClient {
     /// regardless of build. When a node fails, only its own clients are reassigned.
     pub(super) fn assign_master(&self, topology: &Topology, table: &mut AssignmentTable) -> Option<String> {
         let available = &topology.available_nodes;
-        let (client, group) = (self.folded_ip(), self.group());
+        let group = self.group();
         let current = table.groups.get(&group).copied();
         let version = current.map_or(0, |current| current.version);
         // Each version has its own order. Otherwise, two nodes that cannot reach each other could take a client from
         // each other forever.
-        let seed = splitmix64(if topology.has_older_node { client } else { splitmix64(group).wrapping_add(version) });
+        let seed = splitmix64(splitmix64(group).wrapping_add(version));
         let node = match current {
-            Some(Assignment { node, .. }) if available.contains_key(&node) && !topology.has_older_node => node,
+            Some(Assignment { node, .. }) if available.contains_key(&node) => node,
             _ => *available.keys().max_by_key(|node| splitmix64(seed ^ **node))?,
         };
         // The choice of a partitioned node must not move clients once the partition heals.
@@ -137,14 +135,11 @@ pub(super) mod tests {
     /// Nodes running different builds must compute the same assignment.
     #[test]
     fn master_assignment_is_stable_across_builds() {
-        let mixed = Topology { has_older_node: true, ..topology(&[1, 2, 3, 4, 5]) };
         let master = |client: SentinelClient| {
-            let table = &mut AssignmentTable::default();
-            client.assign_master(&topology(&[4, 5]), table);
-            client.assign_master(&mixed, table).unwrap()
+            client.assign_master(&topology(&[1, 2, 3, 4, 5]), &mut AssignmentTable::default()).unwrap()
         };
         let masters: Vec<String> = (1..=6).map(sentinel_client).map(master).collect();
-        assert_eq!(masters, [1, 2, 2, 1, 3, 4].map(|node| format!("node-{node}:7403")));
+        assert_eq!(masters, [2, 3, 1, 4, 5, 5].map(|node| format!("node-{node}:7403")));
         let mapped = SentinelClient { peer_ip: "::ffff:10.0.0.1".parse().unwrap(), ..sentinel_client(1) };
         assert_eq!(master(mapped), master(sentinel_client(1)));
     }

@@ -93,7 +93,7 @@ impl SentinelMonitor {
                 // Poll on request or when the interval elapses.
                 let _elapsed = timeout(POLL_INTERVAL, self.poll_requested.notified()).await;
             }
-            let (nodes, older_nodes) = tokio::join!(node.redis_nodes(), self.calls.exchange_redis_assignments());
+            let (nodes, ()) = tokio::join!(node.redis_nodes(), self.calls.exchange_redis_assignments());
             let (quorum, has_leader) = (nodes.len() / 2 + 1, node.watch_leader().borrow().is_some());
             if !self.has_polled_within(USABLE_POLL_AGE_MAX) {
                 // The waiting client cannot afford a second poll, so the first timeout counts.
@@ -107,8 +107,7 @@ impl SentinelMonitor {
             if available_nodes != self.topology.borrow().available_nodes {
                 tracing::info!(nodes = ?available_nodes.keys(), "the nodes that Sentinel offers have changed");
             }
-            let has_older_node = older_nodes.iter().any(|node| available_nodes.contains_key(node));
-            let topology = Topology { available_nodes, has_leader, quorum, has_older_node };
+            let topology = Topology { available_nodes, has_leader, quorum };
             let assignments = self.calls.redis_assignments.lock().clone();
             self.topology.send_if_modified(|before| {
                 let is_new = *before != topology || published != assignments;
@@ -151,7 +150,7 @@ impl SentinelMonitor {
         let mut table = self.calls.redis_assignments.lock();
         let before = table.groups.get(&client.group()).copied();
         let master = client.assign_master(topology, &mut table);
-        if table.groups.get(&client.group()) != before.as_ref() && !topology.has_older_node {
+        if table.groups.get(&client.group()) != before.as_ref() {
             self.poll_requested.notify_one();
         }
         master

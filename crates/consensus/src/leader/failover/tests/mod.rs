@@ -39,7 +39,7 @@ fn view<'a>(links: &'a Links, size: u64, id: u64, reports: &[Report]) -> View<'a
     let mut peers: BTreeMap<_, _> = voters.iter().map(|id| (*id, Evidence::from(healthy.clone()))).collect();
     for report in reports {
         let (Disk(id, _) | LastSync(id, _) | Log(id, _) | Cut(id, _) | Lagging(id) | Missing(id)) = *report;
-        let progress = peers.get_mut(&RaftId(id)).unwrap().report.as_mut().unwrap();
+        let progress = &mut peers.get_mut(&RaftId(id)).unwrap().report;
         match *report {
             Disk(_, time) => progress.disk_stall = ms(time),
             LastSync(_, time) => progress.last_sync = ms(time),
@@ -55,7 +55,7 @@ fn view<'a>(links: &'a Links, size: u64, id: u64, reports: &[Report]) -> View<'a
         leader: Some(RaftId(1)),
         led_term: (id == 1).then_some(1),
         voter_sets: vec![voters],
-        own: peers.remove(&RaftId(id)).unwrap().report.unwrap(),
+        own: peers.remove(&RaftId(id)).unwrap().report,
         peers,
         catch_up_index: 9,
         leader_contact_age: (id != 1).then_some(Duration::ZERO),
