@@ -19,10 +19,8 @@ const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
 const CHECKSUM_PREFIX: &str = "\n# Checksum ";
 /// The format version. Increment it for each new section, which an older build would not restore.
 const FORMAT: u32 = 4;
-/// A backup gets the lowest version that has all its sections, so that older builds can restore it.
+/// The version of a backup without the settings of format level 9, so that 0.6.0 can restore it.
 const FORMAT_WITHOUT_NODE_SETTINGS: u32 = 3;
-const FORMAT_WITHOUT_REDIS_MOVES: u32 = 2;
-const FORMAT_WITHOUT_SETTINGS: u32 = 1;
 
 /// The long-lived state of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -255,13 +253,9 @@ impl Backup {
         // backup then contacts these addresses too.
         let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
+        let has_node_settings = self.settings.iter().any(|setting| setting.required_level() > LEVEL_SETTINGS);
         let content = BackupFile {
-            format: match (self.redis_moves.is_empty(), self.settings.is_empty()) {
-                _ if self.settings.iter().any(|setting| setting.required_level() > LEVEL_SETTINGS) => FORMAT,
-                (true, true) => FORMAT_WITHOUT_SETTINGS,
-                (true, false) => FORMAT_WITHOUT_REDIS_MOVES,
-                (false, _) => FORMAT_WITHOUT_NODE_SETTINGS,
-            },
+            format: if has_node_settings { FORMAT } else { FORMAT_WITHOUT_NODE_SETTINGS },
             redis_moves: self.redis_moves.clone(),
             cluster: self.cluster.to_string(),
             created_at: self.format_created_at(),
@@ -498,10 +492,10 @@ mod tests {
     }
 
     #[test]
-    fn backup_without_settings_keeps_the_first_format() {
+    fn backup_without_settings_has_the_format_of_0_6_0() {
         let backup = Backup { settings: Vec::new(), pattern_states: Vec::new(), ..sample_backup() };
         let text = backup.to_text();
-        assert!(text.contains("format = 1") && !text.contains("settings"), "{text}");
+        assert!(text.contains("format = 3") && !text.contains("settings"), "{text}");
         assert_eq!(Backup::parse(&text), Ok(backup));
     }
 
@@ -518,7 +512,7 @@ mod tests {
             let content = content.rsplit_once(CHECKSUM_PREFIX).unwrap().0.to_owned();
             format!("{content}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(content.as_bytes()))
         };
-        let newer = signed(text.replace("format = 2", "format = 5\nmore = []"));
+        let newer = signed(text.replace("format = 3", "format = 5\nmore = []"));
         assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 5 });
         let wrong = signed(text.replace("leases_max = 77", "leases_max = 0"));
         assert!(matches!(other(&wrong), BackupError::Malformed(why) if why.contains("leases_max is 0")));
