@@ -26,11 +26,6 @@ var (
 
 var errEmptyName = errors.New("leasehold: a lock name must not be empty")
 
-const (
-	reasonLevelTooLow = "LEVEL_TOO_LOW"
-	upgradeAdvice     = "upgrade the nodes and run `leasehold cluster raise-level`"
-)
-
 // HeldError describes a lock that could not be acquired, and its holders. It matches [ErrHeld].
 type HeldError struct {
 	// Name is the name of the unavailable lock.

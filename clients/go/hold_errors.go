@@ -31,8 +31,6 @@ func acquireError(h *hold.Hold, outcome *hold.Outcome) error {
 	switch state, reason := outcome.State, outcome.Reason; {
 	case state == hold.Failed && reason == "unreachable":
 		return fmt.Errorf("leasehold: %s: %w: %s", names, ErrUnavailable, outcome.Failure)
-	case state == hold.Failed && reason == hold.ReasonMinHoldIgnored:
-		return &RejectedError{Names: h.Names, Reason: reasonLevelTooLow, Message: "the node ignored the minimum hold: " + upgradeAdvice}
 	case state == hold.Failed:
 		return rejection(response, h.Names...)
 	case state == hold.Refused && reason == "deadlock":
@@ -61,11 +59,7 @@ func acquireError(h *hold.Hold, outcome *hold.Outcome) error {
 	return ErrClosed
 }
 
-// rejection returns the error for a rejected request. If the cluster is too old for the request, the message includes the remedy.
+// rejection returns the error for a rejected request.
 func rejection(response *connection.Response, names ...string) *RejectedError {
-	err := &RejectedError{Names: names, Reason: response.Reason, Message: response.Message}
-	if err.Reason == reasonLevelTooLow || strings.Contains(err.Message, "not a known field") {
-		err.Message += ": " + upgradeAdvice
-	}
-	return err
+	return &RejectedError{Names: names, Reason: response.Reason, Message: response.Message}
 }

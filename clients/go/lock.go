@@ -62,7 +62,7 @@ func (l *Lock) Tokens() map[string]int64 {
 }
 
 // Slot returns the number of this permit, from 0 to the semaphore's limit minus 1. No other holder has the same number, and it does not
-// change while the lock is held. ok is false unless the lock was acquired with [Permits] and a count of 1, at format level 5 or higher.
+// change while the lock is held. ok is false unless the lock was acquired with [Permits] and a count of 1.
 func (l *Lock) Slot() (slot int, ok bool) { return l.SlotOf(l.locks[0].Name) }
 
 // SlotOf is like [Lock.Slot] for one of several locks acquired together.
@@ -189,7 +189,7 @@ func (c *lockContext) Value(key any) any {
 func (l *Locks) newLock(ctx context.Context, h *hold.Hold, spec *acquireSpec) (*Lock, error) {
 	inner, cancel := context.WithCancelCause(ctx)
 	c := &claim{client: l, hold: h, cancel: cancel, startedAt: spec.startedAt}
-	if outcome := h.Claim(c, spec.MinHold > 0, spec.maxHold); outcome != nil {
+	if outcome := h.Claim(c, spec.maxHold); outcome != nil {
 		cancel(nil)
 		return nil, acquireError(h, outcome)
 	}

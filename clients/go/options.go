@@ -67,7 +67,7 @@ func Value(text string) Option {
 // released or the process crashes. [Lock.Release] does not wait for it, and a force-release overrides it. Use it for jobs scheduled on
 // several machines, so that clock skew does not make a short job run twice.
 //
-// Acquire returns a [*RejectedError] if the duration exceeds the cluster's ttl-max, or the cluster is below format level 5.
+// Acquire returns a [*RejectedError] if the duration exceeds the cluster's ttl-max.
 // A positive duration must be at least 1ms.
 func MinHold(duration time.Duration) Option {
 	if duration >= time.Millisecond { // validate rejects a shorter one

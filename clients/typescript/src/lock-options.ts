@@ -27,7 +27,7 @@ export interface LockOptions extends LockMode {
   readonly ttlMs?: number | undefined;
   /**
    * The cluster keeps the lock unavailable for this long after the grant, even if it is released earlier or this process dies. A short
-   * cron job then does not run again on a host whose clock is behind. Needs format level 5.
+   * cron job then does not run again on a host whose clock is behind.
    *
    * The limit is the cluster's `ttl-max`, 24 h by default. A force-release ends the reservation early. Watches do not report the end of a
    * reservation.
@@ -86,7 +86,6 @@ export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptio
     metadata,
     actor,
     lock_delay_ms: lockDelayMs,
-    // Older nodes reject these fields, so they are omitted when unused.
     min_hold_ms: Math.ceil(minHoldMs) || undefined,
     value: value || undefined,
   };

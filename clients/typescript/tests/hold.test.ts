@@ -52,9 +52,3 @@ test("a deadlock error lists the waits in the cycle", () => {
   hold.onResponse(send(hold, 0), { status: 200, body: { state: "refused", reason: "deadlock", cycle } }, 0);
   assert.equal(messageOf(hold), "waiting for orders would deadlock: ann@web-1:7 in w1 waits for orders, bob waits for stock");
 });
-
-test("an older node's rejection of `value` suggests an upgrade", () => {
-  const hold = start();
-  hold.onResponse(send(hold, 0), { status: 400, body: { reason: "INVALID_FIELD", message: "value: not a known field" } }, 0);
-  assert.match(messageOf(hold), /upgrade the nodes/);
-});

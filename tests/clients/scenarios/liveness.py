@@ -45,12 +45,9 @@ async def ping_fails(trial: Trial, activity: str, is_silent: bool) -> None:
     await require_held(cluster, await handle.held())
 
 
-async def healthy_node(trial: Trial, oddity: str) -> None:
+async def distant_node(trial: Trial) -> None:
     _, proxy, driver = await one_node(trial)
-    if oddity == "distant":
-        proxy.delay_s = 0.3
-    elif oddity == "older":
-        proxy.intercept = lambda request: node_error(404, "UNKNOWN_CALL") if request.call == "ping" else None
+    proxy.delay_s = 0.3
     await until_connected(trial, driver, proxy)
     await driver.acquire(trial.unique("held"))
     await require_stays(proxy)
@@ -109,7 +106,7 @@ SCENARIOS = [
         for name in ("lost", "fails")
         for activity in ("holder", "waiter", "watch")
     ),
-    *(Scenario(f"ping-{oddity}-node", partial(healthy_node, oddity=oddity)) for oddity in ("distant", "older")),
+    Scenario("ping-distant-node", distant_node),
     Scenario("ping-distant-node", distant_grpc_node, ("rust",)),
     Scenario("ping-paused-client", paused_client),
 ]

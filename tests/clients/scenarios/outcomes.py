@@ -13,12 +13,10 @@ from harness.trial import ALL_APIS, HTTP, Scenario, Trial
 from . import differences
 from .differences import without
 from .exits import leave
-from .steps import one_node, until_connected, until_free
+from .steps import one_node, until_free
 
 SUCCESS, FAILED, LOST, UNKNOWN = 0, 1, 76, None
 HTTP_APIS = (*HTTP, "asyncio")
-# The response of a node before 0.3.0 to a release with a status.
-UNKNOWN_FIELD = node_error(400, "INVALID_FIELD", "exit_status: not a known field (fields: id)")
 
 
 async def tracked_lock(trial: Trial) -> tuple[Cluster, Proxy, Driver, str]:
@@ -103,31 +101,6 @@ async def retried_release(trial: Trial) -> None:
     await require_status(cluster, work, FAILED)
 
 
-async def older_node(trial: Trial, plain: bool) -> None:
-    """The node rejects the status, so the client releases again without it. The TTL is too long for an expiry to free the lock."""
-    cluster, proxy, driver, lock = await tracked_lock(trial)
-    if plain:
-        proxy.refuse_upgrades()
-    else:
-        await until_connected(trial, driver, proxy)
-    proxy.intercept = lambda request: UNKNOWN_FIELD if "exit_status" in request.body else None
-    work = await driver.run(lock)
-    await work.finish("threw", "throw")
-    await require_status(cluster, work, UNKNOWN)
-    require_equal([request.body["exit_status"] for request in proxy.releases() if "exit_status" in request.body][:1], [FAILED])
-
-    trial.step("a success is released without its status, too")
-    work = await driver.run(lock)
-    await work.finish()
-    await require_status(cluster, work, UNKNOWN)
-
-    trial.step("after the node's upgrade, the status is sent again")
-    proxy.intercept = lambda request: None
-    work = await driver.run(lock)
-    await work.finish("threw", "throw")
-    await require_status(cluster, work, FAILED)
-
-
 SCENARIOS = [
     Scenario("outcome-of-work", work_ends, ALL_APIS),
     Scenario("outcome-at-max-hold", max_hold, ALL_APIS),
@@ -137,7 +110,4 @@ SCENARIOS = [
     Scenario("outcome-stopped-by-exit", stopped_by_exit, ALL_APIS),
     Scenario("outcome-after-at-least", delayed_release, without(differences.NO_AT_LEAST)),
     Scenario("outcome-retried", retried_release, HTTP_APIS),
-    # gRPC ignores an unknown field.
-    Scenario("outcome-on-older-node", partial(older_node, plain=False), HTTP_APIS),
-    Scenario("outcome-on-older-node-plain", partial(older_node, plain=True)),
 ]

@@ -84,7 +84,7 @@ func (s *socket) checkLiveness() {
 	}
 }
 
-// onPingResponse fails the socket if its node cannot serve requests. An older node responds with 404, which shows that it is alive.
+// onPingResponse fails the socket if its node cannot serve requests.
 func (s *socket) onPingResponse(response *Response, now time.Duration) {
 	if response.Status == http.StatusServiceUnavailable {
 		s.transport.onFailure(s.address, s.pingedAt, now)

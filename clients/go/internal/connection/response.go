@@ -20,7 +20,6 @@ type Response struct {
 	Released *bool          `json:"released"`
 	Tokens   []int64        `json:"-"` // in request order; nil if any token is missing or invalid
 	Slots    map[string]int `json:"-"` // by lock name; nil if no lock has a slot
-	MinHold  float64        `json:"min_hold_ms"`
 
 	// Details of why a hold was refused, lost or rejected.
 	Reason  string `json:"reason"`

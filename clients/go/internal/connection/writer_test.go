@@ -59,7 +59,7 @@ func TestWriteDelaysAreLiftedAfterCancelOrRelease(t *testing.T) {
 		select {
 		case <-h.Settled():
 			if i%2 == 0 {
-				h.Claim(idleOwner{}, false, selection.Never)
+				h.Claim(idleOwner{}, selection.Never)
 			}
 		case <-time.After(timeout):
 		}

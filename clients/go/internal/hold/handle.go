@@ -37,9 +37,6 @@ type Outcome struct {
 	Failure  connection.Failure // has no message if the last request succeeded
 }
 
-// ReasonMinHoldIgnored is the reason of a Failed outcome whose grant lacked the requested minimum hold.
-const ReasonMinHoldIgnored = "min_hold_ignored"
-
 // Settled is closed when the hold stops waiting. The caller must then call Claim or Cancel.
 func (h *Hold) Settled() <-chan struct{} { return h.settled }
 
@@ -52,13 +49,13 @@ func (h *Hold) StopMargin() time.Duration { return min(h.TTL()/stopMarginDivisor
 
 // Claim passes the locks of a settled hold to their owner. If there are none, or they are unusable, it returns the reason. The owner
 // loses them after maxHold, which is selection.Never for no maximum.
-func (h *Hold) Claim(owner Owner, needsMinHold bool, maxHold time.Duration) *Outcome {
+func (h *Hold) Claim(owner Owner, maxHold time.Duration) *Outcome {
 	h.mu.Lock()
 	defer h.unlock()
 	defer h.liftWriteDelay()
 	m, now := &h.machine, h.client.now()
 	isLost := h.checkLoss(now)
-	if m.state == Held && !isLost && !h.isStopped && (m.hasMinHold || !needsMinHold) {
+	if m.state == Held && !isLost && !h.isStopped {
 		h.owner = owner
 		if maxHold != never {
 			h.maxHoldEndsAt = SaturatingAdd(h.settledAt, maxHold)
@@ -77,8 +74,6 @@ func (h *Hold) Claim(owner Owner, needsMinHold bool, maxHold time.Duration) *Out
 		outcome.State, outcome.Reason = Lost, "expired"
 	case h.isStopped:
 		outcome.State = Released
-	default:
-		outcome.State, outcome.Reason = Failed, ReasonMinHoldIgnored
 	}
 	m.release(now)
 	h.step(now)

@@ -3,7 +3,6 @@ package hold
 import (
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"leasehold/internal/connection"
@@ -57,7 +56,6 @@ type stateMachine struct {
 	response      connection.Response // the last response that reported a queue position or a final state
 	tokens        []int64
 	slots         map[string]int
-	hasMinHold    bool          // the grant echoed a minimum hold
 	localDeadline time.Duration // the locks are held until this time unless renewed
 	startedAt     time.Duration // when the first request was sent, or the last pause ended
 	isDone        bool          // no more requests will be sent
@@ -67,8 +65,7 @@ type stateMachine struct {
 	// The work may still be running, but the locks are no longer renewed. They end at localDeadline without a release.
 	isLapsing bool
 
-	exitStatus      string // reported by the release
-	omitsExitStatus bool   // a node has rejected the exit status, as those before 0.3.0 do
+	exitStatus string // reported by the release
 
 	addressCount int  // total number of IP addresses across all nodes
 	mayStart     bool // if false, the first request is postponed until waitDeadline
@@ -223,10 +220,6 @@ func (m *stateMachine) onResponse(number int, resp connection.Response, now time
 		isAccepted = m.onReleaseResponse(resp)
 	case resp.Status == http.StatusOK:
 		isAccepted = m.onHoldResponse(r, resp, now)
-	case r.ExitStatus != ExitUnknown && resp.Status == http.StatusBadRequest && strings.HasPrefix(resp.Message, "exit_status:"):
-		m.omitsExitStatus = true
-		m.inFlight, m.current, m.isReleaseSent, m.sendAt = nil, nil, false, now
-		return
 	case r == m.current && isFinal(&resp, m.requestKind()):
 		m.onRejection(resp, now)
 		return
@@ -311,10 +304,7 @@ func (m *stateMachine) startRequest(now time.Duration) *request {
 	}
 	r := &request{number: m.requestCount, Request: connection.Request{Path: connection.ReleasePath, Kind: m.requestKind(), ID: m.id, SentAt: now}}
 	if m.isReleasing {
-		m.isReleaseSent = true
-		if !m.omitsExitStatus {
-			r.ExitStatus = m.exitStatus
-		}
+		m.isReleaseSent, r.ExitStatus = true, m.exitStatus
 	} else {
 		m.holdAttempts++
 		m.leaseEndsAt = now + m.ttl
@@ -386,7 +376,7 @@ func (m *stateMachine) onGrant(r *request, resp connection.Response, now time.Du
 		return true
 	}
 	if m.state == Waiting {
-		m.slots, m.hasMinHold = resp.Slots, resp.MinHold > 0
+		m.slots = resp.Slots
 	}
 	m.state, m.tokens, m.localDeadline = Held, tokens, max(m.localDeadline, localDeadline)
 	m.recordSuccess(r)

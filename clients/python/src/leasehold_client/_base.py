@@ -16,7 +16,6 @@ from ._common.log import log
 from ._common.threads import has_other_application_threads
 from ._ending import exit_detector, exit_status_of, is_interrupt
 from ._hold.hold import Hold
-from ._hold.messages import UPGRADE_HINT
 from ._hold.reporter import Reporter
 from ._hold.state_machine import FAILED_STATUS, HELD, LOST, WAITING
 from ._reentry import Reentry, context_reentries
@@ -117,7 +116,7 @@ class BaseLock:
         """
         for slot in self.slots.values():
             return slot
-        raise LeaseholdError(f"{self}: the grant has no slot: request exactly one permit; if you did, {UPGRADE_HINT}")
+        raise LeaseholdError(f"{self}: the grant has no slot: request exactly one permit")
 
     @property
     def slots(self) -> Mapping[str, int]:

@@ -8,7 +8,7 @@ export interface Grant {
   readonly name: string;
   readonly mode: Mode;
   readonly token: bigint;
-  /** The number of a single semaphore permit, from 0 to `limit - 1`. Absent for other grants, and below format level 5. */
+  /** The number of a single semaphore permit, from 0 to `limit - 1`. Absent for other grants. */
   readonly slot?: number;
 }
 

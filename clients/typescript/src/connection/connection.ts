@@ -147,7 +147,6 @@ export class Connection implements SocketListener {
         this.#listener.responded(this, request, response, now);
       } else if (n === PING_NUMBER) {
         roundTripMs = Math.min(roundTripMs, now - this.#pingedAt);
-        // An older node responds with 404, which shows that it is alive.
         if (status === SERVICE_UNAVAILABLE) this.#failPing(failureOfResponse(response), now);
       }
     }

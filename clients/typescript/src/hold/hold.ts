@@ -59,11 +59,6 @@ const [SUCCESS_STATUS, FAILED_STATUS, LOST_STATUS] = [0, 1, 76];
 const WAITING: State = { kind: "waiting" };
 const RELEASED: State = { kind: "released" };
 const UNREACHABLE: State = { kind: "failed", reason: "unreachable", message: "" };
-const MIN_HOLD_UNSUPPORTED: State = {
-  kind: "failed",
-  reason: "LEVEL_TOO_LOW",
-  message: "the cluster does not support minHoldMs; upgrade the nodes and run `leasehold cluster raise-level`",
-};
 
 /**
  * The state machine of one hold, from its first request until its release is confirmed. It does no I/O and reads no clock: the caller
@@ -105,9 +100,8 @@ export class Hold {
   #pauseCount = 0;
   /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
   #isStateStale = false;
-  /** Sent with the release, unless a node has rejected it. */
+  /** Sent with the release. */
   #exitStatus: number | undefined;
-  #isStatusRejected = false;
   /** Whether a callback is using the locks. The release after a loss does not wait for its end, and must report a failure. */
   #isWorkRunning = false;
   /** Whether the maximum hold has passed, and the work may still be running. No request is sent until {@link release}. */
@@ -326,7 +320,7 @@ export class Hold {
   }
 
   get #releaseBody(): string {
-    const status = this.#exitStatus === undefined || this.#isStatusRejected ? "" : `,"exit_status":${this.#exitStatus}`;
+    const status = this.#exitStatus === undefined ? "" : `,"exit_status":${this.#exitStatus}`;
     return `{"id":"${this.#spec.fields.id}"${status}}`;
   }
 
@@ -348,34 +342,21 @@ export class Hold {
   }
 
   #applyError(request: Attempt, response: Response, now: number): void {
-    const hasStatus = request.call === "release" && request.body.includes('"exit_status"');
-    if (hasStatus && stringField(response.body, "reason") === "INVALID_FIELD") {
-      // From a node before 0.3.0.
-      this.#isStatusRejected = true;
-      this.onInterruption(request, now);
-    } else if (request !== this.#current || classify(response, this.#kind).verdict !== "final") {
+    if (request !== this.#current || classify(response, this.#kind).verdict !== "final") {
       this.onFailure(request, failureOfResponse(response), now);
     } else if (this.#isReleasing) {
       this.#finish();
     } else {
       const [reason, message] = [stringField(response.body, "reason"), stringField(response.body, "message")];
-      const lacksMinHold = this.#awaitsMinHold && (reason === "LEVEL_TOO_LOW" || message.includes("min_hold_ms: not a known field"));
-      const state: State = lacksMinHold ? MIN_HOLD_UNSUPPORTED : { kind: "failed", reason, message: message || reason };
-      this.#end(state, now, this.#holdRequestCount > 1);
+      this.#end({ kind: "failed", reason, message: message || reason }, now, this.#holdRequestCount > 1);
     }
-  }
-
-  get #awaitsMinHold(): boolean {
-    return this.#spec.fields.min_hold_ms !== undefined && this.#state.kind === "waiting";
   }
 
   /** Applies the reply to a hold request. Returns a failure message if the reply cannot be used. */
   #applyHoldReply(request: Attempt, reply: Reply, now: number): string | undefined {
     switch (reply.state) {
       case "held":
-        if (reply.hasMinHold || !this.#awaitsMinHold) return this.#applyGrant(request, reply, now);
-        this.#end(MIN_HOLD_UNSUPPORTED, now);
-        return undefined;
+        return this.#applyGrant(request, reply, now);
       case "waiting":
         this.isQueued = true;
         this.#recordSuccess(request);

@@ -3,7 +3,7 @@ import { type Grant, type LossReason, parseMode } from "../common/grant.js";
 
 /** The result of a hold or a release. */
 export type Reply =
-  | { readonly state: "held"; readonly ttlMs: number; readonly hasMinHold: boolean; readonly grants: readonly [Grant, ...Grant[]] }
+  | { readonly state: "held"; readonly ttlMs: number; readonly grants: readonly [Grant, ...Grant[]] }
   | { readonly state: "waiting" }
   | { readonly state: "lost"; readonly reason: LossReason; readonly note: string }
   | { readonly state: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
@@ -19,9 +19,7 @@ export function parseReply(body: Fields): Reply | undefined {
   if (typeof released === "boolean") return { state: "ended", reason: released || !reason ? undefined : parseLossReason(reason) };
   if (state === "held") {
     const grants = arrayField(body, "locks").map(parseGrant);
-    return typeof ttlMs === "number" && ttlMs > 0 && areGrants(grants)
-      ? { state, ttlMs, grants, hasMinHold: Boolean(body.min_hold_ms) }
-      : undefined;
+    return typeof ttlMs === "number" && ttlMs > 0 && areGrants(grants) ? { state, ttlMs, grants } : undefined;
   }
   if (state === "waiting") return { state };
   if (state === "lost") return { state, reason: parseLossReason(reason), note: stringField(body, "note") };

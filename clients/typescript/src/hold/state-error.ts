@@ -16,8 +16,7 @@ export function errorForState(state: State, names: readonly string[], failure: N
     case "refused":
       return new DeadlockError(locks, state.cycle);
     case "failed": {
-      const hint = state.message.startsWith("value: not a known field") ? "; upgrade the nodes to use `value`" : "";
-      const detail = state.reason === "unreachable" ? describeUnreachable(failure) : `${state.message} (${state.reason})${hint}`;
+      const detail = state.reason === "unreachable" ? describeUnreachable(failure) : `${state.message} (${state.reason})`;
       return new ClusterError(`cannot acquire ${locks}: ${detail}`, state.reason);
     }
     default:

@@ -223,7 +223,6 @@ class Channel:
             if call is None:
                 if number == PING_NUMBER:
                     last_sent_at = max(last_sent_at, self._pinged_at)
-                    # An older node responds with 404, which shows that it is alive.
                     ping_error = PingFailed(str(ErrorResponse(status, body))) if status == 503 else None
                 continue
             request = call.request

@@ -22,7 +22,6 @@ from .._connection.call import RELEASE_PATH
 from .._connection.failure import TIMED_OUT, ProtocolError
 from .._connection.http_pool import HttpPool
 from .._selection.constants import RELEASE_WAIT_MS
-from .._selection.responses import ErrorResponse
 from .cluster import Cluster
 
 
@@ -79,6 +78,4 @@ async def release_all(holds: Sequence[LeftHold]) -> Set[LeftHold]:
 
 async def _post_release(pool: HttpPool, body: Mapping[str, object]) -> bool:
     status, result, _ = await pool.post(RELEASE_PATH, json.dumps(body).encode(), is_long_poll=False)
-    if "exit_status" in body and status != 200 and ErrorResponse(status, result).reason == "INVALID_FIELD":  # From a node before 0.3.0.
-        return await _post_release(pool, {"id": body["id"]})
     return status == 200 and isinstance(result, dict) and "released" in result

@@ -7,7 +7,7 @@ from typing import Mapping, Sequence
 
 from .._connection.failure import TIMED_OUT
 from ..errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
-from .state_machine import FAILED, LEVEL_TOO_LOW, LOST, MAX_HOLD, NEWER_FIELDS, REFUSED, StateMachine
+from .state_machine import FAILED, LOST, MAX_HOLD, REFUSED, StateMachine
 
 LOSS_MESSAGES = {
     "expired": "the lease was not renewed in time",
@@ -21,7 +21,6 @@ LOSS_MESSAGES = {
 }
 # The maximum number of holders listed in a message.
 OWNERS_MAX = 3
-UPGRADE_HINT = "upgrade the nodes and run `leasehold cluster raise-level`"
 REENTRANT_HINT = "to nest the same lock in the same mode, pass reentrant=True to both calls"
 OWN_PROCESS_HINT = "if its holder waits for this call, neither can continue: acquire the lock once, and pass it on"
 
@@ -46,7 +45,7 @@ def hold_error(machine: StateMachine, state: str, locks: Sequence[str]) -> Lease
     if state == FAILED and reason == "unreachable":
         return Unavailable(f"cannot acquire {names}: no node is available ({failure or TIMED_OUT})")
     if state == FAILED:
-        return _rejection(names, str(machine.response.get("message") or reason), reason)
+        return Refused(f"{names}: {machine.response.get('message') or reason} ({reason})", reason)
     if state == REFUSED:
         return NotAcquired(_describe_denial(machine, names), reason, machine.response)
     if machine.tokens:
@@ -56,15 +55,6 @@ def hold_error(machine: StateMachine, state: str, locks: Sequence[str]) -> Lease
 
 def lock_lost(locks: Sequence[str], reason: str, cause: str = "", note: "str | None" = None) -> LockLost:
     return LockLost(f"lost {', '.join(locks)}: {cause or LOSS_MESSAGES[reason]}" + (f' ("{note}")' if note else ""), reason, note)
-
-
-def _rejection(names: str, message: str, reason: str) -> Refused:
-    for field, option in NEWER_FIELDS.items():
-        if message.startswith(f"{field}: not a known field"):
-            message, reason = f"the node does not support {option}", LEVEL_TOO_LOW
-    if reason == LEVEL_TOO_LOW:
-        message = f"{message.partition(': run ')[0]}: {UPGRADE_HINT}"
-    return Refused(f"{names}: {message} ({reason})", reason)
 
 
 def _describe_denial(machine: StateMachine, names: str) -> str:

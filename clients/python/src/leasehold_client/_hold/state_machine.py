@@ -28,10 +28,6 @@ BACKOFF_MS_MIN = 50.0
 # The maximum number of unanswered requests whose responses are still accepted.
 IN_FLIGHT_MAX = 4
 
-LEVEL_TOO_LOW = "LEVEL_TOO_LOW"
-# The request fields that older clusters do not support, and the options that set them.
-NEWER_FIELDS = {"min_hold_ms": "min_hold", "value": "value"}
-
 
 class StateMachine:
     """The state of one hold, from its first request until its release completes."""
@@ -58,8 +54,7 @@ class StateMachine:
         self.is_block_running = False
         """Whether a `with` block is using the locks. The release after a loss does not wait for its end, and must report a failure."""
         self.exit_status: Optional[int] = None
-        """Sent with the release, unless it is None or a node has rejected it."""
-        self._is_status_rejected = False
+        """Sent with the release, unless it is None."""
         self.failure: Optional[Failure] = None
         """The highest-ranked failure since the last successful response."""
         self.address_count = 1
@@ -197,10 +192,7 @@ class StateMachine:
         if status == 200 and self._apply_response(request, response, now):
             return
         error = ErrorResponse(status, body)
-        if "exit_status" in request.body and error.reason == "INVALID_FIELD":  # From a node before 0.3.0.
-            self._is_status_rejected = True
-            self.on_interruption(number, now)
-        elif request is self.current and self.state != HELD and error.classify(request.kind)[0] == FINAL:
+        if request is self.current and self.state != HELD and error.classify(request.kind)[0] == FINAL:
             self._apply_final_error(error.reason, response, now)
         else:
             self.on_failure(number, Failure(request.node, str(error), RANK_BAD_RESPONSE), now)
@@ -249,7 +241,7 @@ class StateMachine:
                 is_long_poll = self.is_node_responsive and self.may_long_poll and not self._is_state_stale
                 wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if is_long_poll else 0.0
                 body["wait_ms"] = int(wait)
-        elif self.exit_status is not None and not self._is_status_rejected:
+        elif self.exit_status is not None:
             body["exit_status"] = self.exit_status
         kind = RENEWAL if self.state == HELD else NEW if self.state == WAITING and not self.has_response else ONGOING
         request = Request(self._request_count, kind, self._path, body, now, wait, now + wait + self._response_timeout, "")
@@ -295,9 +287,6 @@ class StateMachine:
             self._end(LOST, "unknown", now)
             return True
         if self.state == WAITING:
-            if "min_hold_ms" in self._fields and not response.get("min_hold_ms"):
-                self._end(FAILED, LEVEL_TOO_LOW, now, {"message": "the node ignored min_hold"})
-                return True
             self.grants, self._max_hold_ends_at = response["locks"], now + self._max_hold
         self.state, self.tokens = HELD, tokens
         self.local_deadline = min(max(self.local_deadline, local_deadline), self._max_hold_ends_at)

@@ -87,7 +87,7 @@ public final class HeldLock implements AutoCloseable {
 
     /**
      * Returns the number of this semaphore permit, from 0 to the limit minus 1. No other holder has the same slot. It
-     * is empty unless the (first) lock is exactly one permit, and the cluster has format level 5 or higher.
+     * is empty unless the (first) lock is exactly one permit.
      */
     public OptionalInt slot() {
         return slot(tokens.keySet().iterator().next());

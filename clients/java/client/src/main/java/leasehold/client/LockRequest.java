@@ -115,8 +115,7 @@ public final class LockRequest {
      * Keeps the lock unavailable to everyone for at least this long after the grant, even if it is released earlier or
      * this process crashes. Releasing does not wait for it.
      *
-     * <p>Acquiring throws a {@link RequestRejectedException} if the minimum exceeds the cluster's {@code ttl-max}, or,
-     * with the reason {@code LEVEL_TOO_LOW}, if the cluster is below format level 5.
+     * <p>Acquiring throws a {@link RequestRejectedException} if the minimum exceeds the cluster's {@code ttl-max}.
      */
     public LockRequest minHold(Duration minimum) {
         if (minimum.isNegative()) {
@@ -387,7 +386,7 @@ public final class LockRequest {
     private HeldLock toHeldLock(HoldHandle handle) {
         var status = handle.status();
         if (status.tokens().isEmpty()) {
-            throw Outcomes.toException(names, status, minHoldMs() > 0);
+            throw Outcomes.toException(names, status);
         }
         return new HeldLock(engine, handle);
     }

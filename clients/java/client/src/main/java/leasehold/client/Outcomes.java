@@ -9,7 +9,6 @@ import leasehold.client.internal.hold.Hold.State;
 import leasehold.client.internal.hold.HoldStatus;
 import leasehold.client.internal.hold.Reporter;
 import leasehold.client.internal.hold.SelfWaitWarning;
-import leasehold.client.internal.selection.Response;
 
 /** Converts the status of an ended hold into public result objects and exceptions. */
 final class Outcomes {
@@ -51,7 +50,7 @@ final class Outcomes {
     }
 
     /** Returns the exception that explains why the locks are not held. */
-    static LeaseholdException toException(List<String> names, HoldStatus status, boolean hasMinHold) {
+    static LeaseholdException toException(List<String> names, HoldStatus status) {
         var joinedNames = String.join(", ", names);
         if (status.state() == State.REFUSED) {
             return new LockNotAcquiredException(toRefusal(names, status.lastResponse()));
@@ -60,8 +59,7 @@ final class Outcomes {
             return toRejection(
                     "cannot acquire " + joinedNames,
                     status.reason(),
-                    status.lastResponse().string("message"),
-                    hasMinHold);
+                    status.lastResponse().string("message"));
         }
         if (status.state() == State.FAILED) {
             return new ClusterUnavailableException("cannot acquire " + joinedNames + ": "
@@ -75,7 +73,7 @@ final class Outcomes {
         var reason = ((Query.ReadException) cause).reason;
         return reason.isEmpty()
                 ? new ClusterUnavailableException(query.action() + ": " + cause.getMessage())
-                : toRejection(query.action(), reason, cause.getMessage(), false);
+                : toRejection(query.action(), reason, cause.getMessage());
     }
 
     static LockReport toReport(Reporter.Report report) {
@@ -83,17 +81,8 @@ final class Outcomes {
         return new LockReport(report.names(), report.outcome(), report.waitTime(), report.holdTime(), loss);
     }
 
-    /** Returns the exception for an error response. Every lack of support for a minimum hold gets the same reason. */
-    private static RequestRejectedException toRejection(
-            String action, String reason, String message, boolean hasMinHold) {
-        if (hasMinHold && reason.equals(Response.LEVEL_TOO_LOW)
-                || message.startsWith("min_hold_ms: not a known field")) {
-            reason = Response.LEVEL_TOO_LOW;
-            message =
-                    "the cluster does not support a minimum hold: upgrade the nodes and run `leasehold cluster raise-level`";
-        } else if (message.startsWith("value: not a known field")) {
-            message = "the node does not support values: upgrade the nodes";
-        }
+    /** Returns the exception for an error response. */
+    private static RequestRejectedException toRejection(String action, String reason, String message) {
         return new RequestRejectedException(
                 action + ": " + (message.isEmpty() ? "" : message + " ") + "(" + reason + ")", reason);
     }

@@ -7,7 +7,6 @@ import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayList;
 import java.util.Comparator;
 import java.util.List;
 import java.util.Map;
@@ -23,15 +22,10 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
     private static final Pattern EXIT_STATUS = Pattern.compile("\"exit_status\":(\\d+)");
 
     private final String binary = System.getenv().getOrDefault("LEASEHOLD_BIN", "../../../target/debug/leasehold");
-    private final List<String> options;
     private Path directory;
     private Process process;
     private String grpc;
     private String http;
-
-    public RealNode(String... options) {
-        this.options = List.of(options);
-    }
 
     @Override
     public void beforeAll(ExtensionContext context) throws Exception {
@@ -42,14 +36,13 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
             Assumptions.abort(message);
         }
         directory = Files.createTempDirectory("leasehold");
-        var command = new ArrayList<>(List.of(
+        var command = List.of(
                 binary,
                 "serve",
                 "--data-dir=" + directory.resolve("data"),
                 "--listen=127.0.0.1:0",
                 "--peer-listen=127.0.0.1:0",
-                "--http-listen=127.0.0.1:0"));
-        command.addAll(options);
+                "--http-listen=127.0.0.1:0");
         process = start(command);
         Conditions.waitUntil(() -> STARTED.matcher(log()).find() || !process.isAlive());
         var started = STARTED.matcher(log());

@@ -86,8 +86,7 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
         try {
             return tryLock(configuration, request, configuration.getLockAtLeastFor());
         } catch (RequestRejectedException rejected) {
-            if (!rejected.reason().equals("LEVEL_TOO_LOW")
-                    && !rejected.getMessage().contains("min_hold_ms")) {
+            if (!rejected.getMessage().contains("min_hold_ms")) {
                 throw rejected;
             }
             if (loggedReasons.add(rejected.reason())) {

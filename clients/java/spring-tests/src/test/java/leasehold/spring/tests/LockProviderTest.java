@@ -12,14 +12,11 @@ import java.util.concurrent.CompletableFuture;
 import leasehold.client.CapturedLog;
 import leasehold.client.FakeLocks;
 import leasehold.client.Locks;
-import leasehold.client.RealNode;
 import leasehold.shedlock.LeaseholdLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import org.junit.jupiter.api.AfterEach;
-import org.junit.jupiter.api.Nested;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.api.extension.RegisterExtension;
 
 @Timeout(60)
 class LockProviderTest {
@@ -59,25 +56,6 @@ class LockProviderTest {
             assertTrue(locks.leader("report").orElseThrow().remaining().toHours() >= 23);
             assertTrue(provider.lock(configuration).isEmpty());
             assertEquals(1, log.messages.size());
-        }
-    }
-
-    @Nested
-    class BelowFormatLevel {
-        @RegisterExtension
-        static final RealNode NODE = new RealNode("--level-max=4");
-
-        @Test
-        void lockAtLeastForFallsBackWithOneWarning() {
-            try (var client = NODE.builder().build();
-                    var log = new CapturedLog("raise-level")) {
-                var fallback = new LeaseholdLockProvider(client);
-                var configuration =
-                        new LockConfiguration(Instant.now(), "job", Duration.ofHours(3), Duration.ofHours(1));
-                fallback.lock(configuration).orElseThrow().unlock();
-                assertTrue(fallback.lock(configuration).isEmpty());
-                assertEquals(1, log.messages.size());
-            }
         }
     }
 

@@ -248,7 +248,6 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         }
     }
 
-    /** An older node responds with 404, which shows that it is alive. */
     private void onPingResponse(Response response) {
         if (response.status() == 503) {
             cluster.onFailure(address, pingedAt);

@@ -93,9 +93,6 @@ public final class Hold {
     /** Whether a node has confirmed that the locks stay held until {@link #keepUntil}. */
     private boolean isKept;
 
-    /** Whether a node has rejected the exit status, as those before 0.3.0 do. */
-    private boolean omitsExitStatus;
-
     private boolean isReleaseSent;
     private boolean isReleaseConfirmed;
     private boolean isFinished;
@@ -236,12 +233,6 @@ public final class Hold {
             if (hasEnded() ? onReleaseResponse(response.body()) : onHoldResponse(request, response.body(), now)) {
                 return "";
             }
-        } else if (rejectsExitStatus(response) && request.body().containsKey(ExitStatus.FIELD)) {
-            omitsExitStatus = true;
-            isReleaseSent = false;
-            inFlight.clear();
-            resendAt(now);
-            return "";
         } else if (request == current && response.verdict(requestKind()) == Response.Verdict.FINAL) {
             if (hasEnded()) {
                 finish(false);
@@ -368,7 +359,7 @@ public final class Hold {
         if (isRelease) {
             body.put("id", spec.fields().get("id"));
             int status = state == State.LOST && wasGranted() ? exitStatusAfterLoss : exitStatus;
-            if (status != ExitStatus.NONE && !omitsExitStatus) {
+            if (status != ExitStatus.NONE) {
                 body.put(ExitStatus.FIELD, status);
             }
         } else {
@@ -424,9 +415,7 @@ public final class Hold {
         }
         // Cap the lease at the requested TTL, because releaseDeadline relies on that bound.
         long leaseEnd = request.sentAt() + Math.min(MILLISECONDS.toNanos(ttl.longValue()), spec.ttl());
-        if (state == State.WAITING && spec.hasMinHold() && !response.map().containsKey(MIN_HOLD)) {
-            end(State.FAILED, Response.LEVEL_TOO_LOW, now);
-        } else if (state == State.WAITING && leaseEnd <= now) {
+        if (state == State.WAITING && leaseEnd <= now) {
             return false;
         } else if (state == State.HELD && !granted.equals(tokens)) { // The original grant was lost.
             end(State.LOST, "unknown", now);
@@ -533,10 +522,6 @@ public final class Hold {
         isReleaseConfirmed |= confirmed;
         inFlight.clear();
         current = null;
-    }
-
-    private static boolean rejectsExitStatus(Response response) {
-        return response.status() == 400 && response.body().string("message").startsWith(ExitStatus.FIELD + ":");
     }
 
     private static String reasonOr(Fields response, String defaultReason) {

@@ -30,8 +30,4 @@ record HoldSpec(Map<String, Object> fields, long ttl, boolean shouldWait, long d
     long renewalDelay() {
         return Math.min(ttl / 12, RENEWAL_DELAY_MAX);
     }
-
-    boolean hasMinHold() {
-        return fields.containsKey(Hold.MIN_HOLD);
-    }
 }

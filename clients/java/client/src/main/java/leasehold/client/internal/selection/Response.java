@@ -22,7 +22,7 @@ public record Response(int status, Fields body, String retryAfter) {
     }
 
     /** Final despite its status 503, because only an operator can raise the level. */
-    public static final String LEVEL_TOO_LOW = "LEVEL_TOO_LOW";
+    private static final String LEVEL_TOO_LOW = "LEVEL_TOO_LOW";
 
     private static final Set<Integer> FINAL_STATUSES = Set.of(400, 401, 403, 405, 409, 413, 415, 429);
 
