@@ -86,8 +86,8 @@ pub enum Operation {
     CloseLease(CloseLease),
     /// Does nothing except advance log time to the entry's timestamp.
     Tick,
-    /// Replaces the limits of one namespace, or the default limits.
-    SetLimits(SetLimits),
+    /// Never occurs. It keeps the numbers of the following variants, which are their positions.
+    Unassigned(Unassigned),
     /// Raises the format level.
     SetLevel(SetLevel),
     /// Opens a session, which is a lease with a client-chosen id.
@@ -156,7 +156,7 @@ impl Operation {
             | Self::CancelAcquire(_)
             | Self::CloseLease(_)
             | Self::Tick
-            | Self::SetLimits(_)
+            | Self::Unassigned(_)
             | Self::SetLevel(_) => 1,
             Self::Acquire(acquire) => acquire.required_level(),
             Self::Release(release) if release.locks.len() == 1 && !release.all_or_nothing => 1,
@@ -345,13 +345,9 @@ pub struct CloseLease {
     pub lease: LeaseId,
 }
 
-/// See [`Operation::SetLimits`].
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SetLimits {
-    /// `None` sets the limits of all namespaces without overrides.
-    pub namespace: Option<String>,
-    pub limits: Limits,
-}
+/// Has no value, so [`Operation::Unassigned`] can be neither built nor decoded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unassigned {}
 
 /// See [`Operation::ChangeLimits`]. Concurrent changes to different limits do not overwrite each other.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

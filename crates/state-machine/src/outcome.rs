@@ -30,7 +30,7 @@ pub enum Outcome {
     /// Result of `CloseLease`.
     #[serde(rename = "Closed")]
     LeaseClosed(CloseLeaseOutcome),
-    /// Result of commands that return no data, such as `Tick`, `SetLimits`, `SetLevel` and `EndGracePeriod`.
+    /// Result of commands that return no data, such as `Tick`, `SetLevel` and `EndGracePeriod`.
     Done,
     /// The command was rejected. It changed nothing, except possibly the record of its request id.
     #[serde(rename = "Refused")]

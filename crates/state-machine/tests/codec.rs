@@ -78,7 +78,6 @@ fn sample_operations() -> Vec<Operation> {
         }),
         Operation::CloseLease(CloseLease { lease: LeaseId(0) }),
         Operation::Tick,
-        Operation::SetLimits(SetLimits { namespace: None, limits: Limits::default() }),
         Operation::SetLevel(SetLevel { level: 1 }),
         Operation::OpenSession(OpenSession {
             session: LeaseId(u128::MAX),
@@ -226,6 +225,15 @@ fn unknown_version_and_empty_input_are_rejected() {
     assert_eq!(codec::decode_batch(&batch), Err(unknown));
     assert_eq!(codec::decode_command(&[]), Err(DecodeError::Empty));
     assert_eq!(codec::decode_batch(&[]), Err(DecodeError::Empty));
+}
+
+#[test]
+fn unassigned_operation_number_is_rejected() {
+    let mut command = codec::encode_command(&Command::new(Operation::Tick)).to_vec();
+    assert_eq!(command.pop(), Some(6), "the operation's number comes last");
+    assert!(codec::decode_command(&[&command[..], &[7]].concat()).is_err());
+    let set_level = Command::new(Operation::SetLevel(SetLevel { level: 3 }));
+    assert_eq!(codec::decode_command(&[&command[..], &[8, 3]].concat()), Ok(set_level));
 }
 
 #[test]

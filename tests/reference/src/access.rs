@@ -155,8 +155,6 @@ impl Model {
         // An anonymous client may still release what it acquired before tokens became required.
         let release_role =
             |namespace: &str| (self.sender != ClientIdentity::Anonymous).then(|| role(Role::Use, namespace));
-        let limits_permission =
-            |namespace: &Option<String>| vec![role(Role::Admin, namespace.as_deref().unwrap_or("*"))];
         match operation {
             Operation::Acquire(acquire) => {
                 let lease = match acquire.lease {
@@ -191,12 +189,12 @@ impl Model {
             Operation::Hold(hold) => vec![role(Role::Use, &hold.acquire.namespace)],
             Operation::EndHold(end) => vec![Permission::CancelRequest(end.request)],
             Operation::ForceRelease(force) => vec![role(Role::Admin, &force.namespace)],
-            Operation::SetLimits(set) => limits_permission(&set.namespace),
-            Operation::ChangeLimits(change) => limits_permission(&change.namespace),
+            Operation::ChangeLimits(change) => vec![role(Role::Admin, change.namespace.as_deref().unwrap_or("*"))],
             Operation::Bootstrap(_)
             | Operation::Restore(_)
             | Operation::EndGracePeriod
             | Operation::Tick
+            | Operation::Unassigned(_)
             | Operation::SetWallClock { .. }
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)

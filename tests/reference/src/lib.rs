@@ -188,8 +188,7 @@ impl Model {
             Operation::Renew(renew) => self.renew(renew, &BTreeSet::new()),
             Operation::ConditionalRenew(renew) => self.renew_conditionally(renew),
             Operation::CloseLease(close) => self.close_lease(close.lease),
-            Operation::Tick => Outcome::Done,
-            Operation::SetLimits(set) => self.set_limits(set),
+            Operation::Tick | Operation::Unassigned(_) => Outcome::Done,
             Operation::SetLevel(set) => self.set_level(set.level),
             Operation::OpenSession(open) => self.open_session(open),
             Operation::SetValue(set) => self.set_value(set),
@@ -263,7 +262,7 @@ fn required_level(operation: &Operation) -> u32 {
         | Operation::CancelAcquire(_)
         | Operation::CloseLease(_)
         | Operation::Tick
-        | Operation::SetLimits(_)
+        | Operation::Unassigned(_)
         | Operation::SetLevel(_) => false,
         Operation::AbandonAcquire(_) => return LEVEL_RESEND_TRACKING,
         Operation::ChangeLimits(_) => return LEVEL_CHANGE_LIMITS,

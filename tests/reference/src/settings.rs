@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
     BootstrapCluster, ChangeLimits, ChangeSetting, LEVEL_PATTERN_STATES, LEVEL_RESTORE, Limit, LimitChangeOutcome,
-    Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster, SetLimits,
+    Limits, NAMESPACE_BYTES_MAX, Outcome, Rejection, RestoreCluster,
 };
 
 use crate::validate::is_invalid_text;
@@ -99,24 +99,6 @@ impl Model {
     pub(crate) fn raise_tokens(&mut self, to: u64) -> Outcome {
         self.next_token = self.next_token.max(to.min(RAISED_MAX));
         Outcome::Done
-    }
-
-    pub(crate) fn set_limits(&mut self, set: &SetLimits) -> Outcome {
-        if set.limits.ttl_ms_min == 0 {
-            return invalid_field("limits.ttl_ms_min");
-        }
-        if set.limits.ttl_ms_max < set.limits.ttl_ms_min {
-            return invalid_field("limits.ttl_ms_max");
-        }
-        let Some(namespace) = &set.namespace else {
-            Limit::ALL.into_iter().for_each(|limit| self.set_cluster_limit(limit, limit.get(&set.limits)));
-            return Outcome::Done;
-        };
-        if is_invalid_text(namespace, NAMESPACE_BYTES_MAX) {
-            return invalid_field("namespace");
-        }
-        let overrides = LimitOverrides { effective_limits: set.limits.clone(), overridden_limits: Limit::ALL.into() };
-        self.set_limit_overrides(namespace, overrides).unwrap_or(Outcome::Done)
     }
 
     /// Sets a limit for the cluster and for the namespaces that inherit it.

@@ -10,7 +10,7 @@ use crate::tables::owners::{PrincipalId, SECRET_PRINCIPAL_ID};
 use crate::tables::rows::{HOLD_ACTOR_SCOPE, RequestState};
 use crate::{
     ChangeLimits, ChangeSetting, Command, DenialReason, FencingToken, LEVEL_ACCESS, LEVEL_PATTERN_STATES, LeaseId,
-    LeaseRequest, Operation, Principal, RELEASES_MAX, Rejection, RequestId, Role, SetLimits, Setting,
+    LeaseRequest, Operation, Principal, RELEASES_MAX, Rejection, RequestId, Role, Setting,
 };
 
 /// The result of an authorization check.
@@ -128,8 +128,7 @@ impl StateMachine {
             Operation::Hold(hold) => self.check_role(identity, Role::Use, &hold.acquire.namespace),
             Operation::EndHold(end) => self.check_cancel(identity, end.request),
             Operation::ForceRelease(force) => self.check_role(identity, Role::Admin, &force.namespace),
-            Operation::SetLimits(SetLimits { namespace, .. })
-            | Operation::ChangeLimits(ChangeLimits { namespace, .. }) => {
+            Operation::ChangeLimits(ChangeLimits { namespace, .. }) => {
                 self.check_role(identity, Role::Admin, namespace.as_deref().unwrap_or("*"))
             }
             // Each lease is authorized separately, because a node batches the renewals of many calls into one command.
@@ -141,6 +140,7 @@ impl StateMachine {
             | Operation::Restore(_)
             | Operation::EndGracePeriod
             | Operation::Tick
+            | Operation::Unassigned(_)
             | Operation::SetWallClock { .. }
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)

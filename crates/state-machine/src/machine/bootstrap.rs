@@ -5,7 +5,6 @@
 //! whether all nodes have joined.
 
 use super::state::StateMachine;
-use crate::tables::limit_overrides::LimitOverrides;
 use crate::{BootstrapCluster, LEVEL_MIN, LogTime, Outcome, Rejection, ReplacedCluster, RestoreCluster};
 
 impl StateMachine {
@@ -29,9 +28,8 @@ impl StateMachine {
             self.bootstrap(&command.bootstrap);
             let tables = &mut self.tables;
             tables.header_mut().level = tables.header().level.max(command.required_level());
-            for (namespace, overrides) in command.limit_overrides.iter().filter(|(_, overrides)| !overrides.is_empty())
-            {
-                tables.set_limit_overrides(namespace, Some(LimitOverrides::Partial(overrides.clone())));
+            for (namespace, overrides) in &command.limit_overrides {
+                tables.set_limit_overrides(namespace, overrides.clone());
             }
             tables.import_access_entries(&command.access_entries, command.token_required);
             tables.set_restore_record(tables.now().plus_ms(command.grace_period_ms), command.replaced_clusters.clone());

@@ -51,7 +51,6 @@ impl StateMachine {
             Operation::OpenSession(_) | Operation::DeleteLatch(_) => Ownership::NoPrincipal,
             // These require an admin or the secret, or are issued by nodes.
             Operation::ForceRelease(_)
-            | Operation::SetLimits(_)
             | Operation::ChangeLimits(_)
             | Operation::ChangeSetting(_)
             | Operation::SetRedisMove(_)
@@ -61,6 +60,7 @@ impl StateMachine {
             | Operation::Restore(_)
             | Operation::EndGracePeriod
             | Operation::Tick
+            | Operation::Unassigned(_)
             | Operation::SetWallClock { .. }
             | Operation::SetLevel(_)
             | Operation::RaiseCounters(_)

@@ -1,27 +1,10 @@
 //! Commands that change the limits and the format level.
 
 use super::state::StateMachine;
-use crate::tables::limit_overrides::LimitOverrides;
 use crate::validate;
-use crate::{
-    ChangeLimits, Limit, LimitChange, LimitChangeOutcome, LimitRange, Limits, Outcome, Rejection, SetLevel, SetLimits,
-};
+use crate::{ChangeLimits, Limit, LimitChange, LimitChangeOutcome, LimitRange, Limits, Outcome, Rejection, SetLevel};
 
 impl StateMachine {
-    pub(super) fn set_limits(&mut self, set: &SetLimits) -> Result<Outcome, Rejection> {
-        check_limits(&set.limits)?;
-        match &set.namespace {
-            None => self.tables.header_mut().limits = set.limits.clone(),
-            Some(namespace) => {
-                validate::check_namespace(namespace)?;
-                self.check_override_capacity(namespace)?;
-                self.tables.set_limit_overrides(namespace, Some(LimitOverrides::Full(Box::new(set.limits.clone()))));
-            }
-        }
-        self.tables.bump_limits_version();
-        Ok(Outcome::Done)
-    }
-
     /// Changes the specified limits and leaves the others unchanged.
     pub(super) fn change_limits(&mut self, change: &ChangeLimits) -> Result<Outcome, Rejection> {
         check_changes(change)?;
@@ -46,7 +29,6 @@ impl StateMachine {
                 if !overrides.is_empty() {
                     self.check_override_capacity(namespace)?;
                 }
-                let overrides = (!overrides.is_empty()).then_some(LimitOverrides::Partial(overrides));
                 self.tables.set_limit_overrides(namespace, overrides);
             }
         }
@@ -78,17 +60,6 @@ impl StateMachine {
         self.tables.header_mut().level = set.level;
         Ok(Outcome::Done)
     }
-}
-
-fn check_limits(limits: &Limits) -> Result<(), Rejection> {
-    if limits.ttl_ms_min == 0 {
-        return Err(validate::invalid_field("limits.ttl_ms_min", "must be at least 1"));
-    }
-    if limits.ttl_ms_max < limits.ttl_ms_min {
-        let problem = format!("must be at least ttl_ms_min, which is {}", limits.ttl_ms_min);
-        return Err(validate::invalid_field("limits.ttl_ms_max", problem));
-    }
-    Ok(())
 }
 
 fn check_changes(change: &ChangeLimits) -> Result<(), Rejection> {

@@ -103,8 +103,6 @@ pub(crate) struct ReleasedTokensKey {
 /// Identifies a row. Keys sort in the same order as their encoded bytes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum RowKey {
-    /// A full set of limits for a namespace. See [`super::limit_overrides`].
-    FullLimitOverrides(Arc<str>),
     Lease(LeaseId),
     Grant(FencingToken),
     Waiter(WaiterId),
@@ -117,7 +115,7 @@ pub(crate) enum RowKey {
     LockDelay(LockKey),
     /// A bitmap row of released leases. See [`super::end_records`].
     ReleasedLeases(u64),
-    /// Individual limit overrides for a namespace. See [`super::limit_overrides`].
+    /// The limit overrides of a namespace. See [`super::limit_overrides`].
     LimitOverrides(Arc<str>),
     /// A bitmap row of released tokens. See [`super::end_records`].
     ReleasedTokens(ReleasedTokensKey),
@@ -171,7 +169,6 @@ impl RowKey {
     /// Encodes the table's tag followed by the key in an order-preserving form: big-endian integers and raw strings.
     pub(super) fn to_bytes(&self) -> Vec<u8> {
         match self {
-            Self::FullLimitOverrides(namespace) => tagged_key(1, namespace.as_bytes()),
             Self::Lease(lease) => tagged_key(2, &lease.0.to_be_bytes()),
             Self::Grant(token) => tagged_key(3, &token.0.to_be_bytes()),
             Self::Waiter(waiter) => tagged_key(4, &waiter.0.to_be_bytes()),
@@ -199,7 +196,6 @@ impl RowKey {
     pub(crate) fn parse(bytes: &[u8]) -> Option<Self> {
         let (&tag, key) = bytes.split_first()?;
         Some(match tag {
-            1 => Self::FullLimitOverrides(std::str::from_utf8(key).ok()?.into()),
             2 => Self::Lease(LeaseId(u128::from_be_bytes(key.try_into().ok()?))),
             3 => Self::Grant(FencingToken(parse_u64(key)?)),
             4 => Self::Waiter(WaiterId(parse_u64(key)?)),

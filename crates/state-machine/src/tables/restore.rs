@@ -7,7 +7,6 @@ use super::bitmap::BitmapRow;
 use super::change_tracker::{DirtyState, row_hash};
 use super::details::CowDetails;
 use super::keys::{HEADER_KEY, RowKey};
-use super::limit_overrides::LimitOverrides;
 use super::owners::OwnerRow;
 use super::rebuild::RestoredGrant;
 use super::restore_error::{RestoreError, inconsistency_error};
@@ -158,9 +157,6 @@ impl Tables {
     fn restore_row(&mut self, key: &[u8], value: &[u8], grants: &mut Vec<RestoredGrant>) -> Result<(), RestoreError> {
         let parsed = RowKey::parse(key).ok_or_else(|| inconsistency_error(format!("unknown row {key:02x?}")))?;
         match parsed.clone() {
-            RowKey::FullLimitOverrides(namespace) => {
-                self.restore_limit_overrides(namespace, LimitOverrides::Full(decode_fixed_row(key, value)?))?
-            }
             RowKey::Lease(id) => self.restore_lease(id, decode_row(key, value)?),
             RowKey::Grant(token) => {
                 let grant: StoredGrant = decode_row(key, value)?;
@@ -185,7 +181,7 @@ impl Tables {
                 self.forced_reservations.0.insert(row, decode_bitmap_row(key, value)?);
             }
             RowKey::LimitOverrides(namespace) => {
-                self.restore_limit_overrides(namespace, LimitOverrides::Partial(decode_fixed_row(key, value)?))?
+                self.restore_limit_overrides(namespace, decode_fixed_row(key, value)?)?
             }
             RowKey::RestoreRecord => self.restore_record = Some(decode_row(key, value)?),
             RowKey::Principal(principal_id) => self.access.restore(principal_id, decode_fixed_row(key, value)?)?,

@@ -2,17 +2,16 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
-use std::mem::discriminant;
 use std::sync::Arc;
 
 use super::change_tracker::DirtyState;
 use super::keys::RowKey;
-use super::limit_overrides::{LimitOverrides, LimitOverridesRow};
+use super::limit_overrides::LimitOverridesRow;
 use super::owners::PrincipalId;
 use super::restore_error::{RestoreError, inconsistency_error};
 use super::rows::RestoreRecord;
 use super::schema::Tables;
-use crate::codec::tail;
+use crate::codec::{self, tail};
 use crate::{AccessEntry, Limit, Limits, LogTime, ReplacedCluster};
 
 impl Tables {
@@ -23,48 +22,35 @@ impl Tables {
         if self.limit_overrides.len() == 0 {
             return Cow::Borrowed(cluster);
         }
-        match self.limit_overrides.find(namespace).map(|slot| &self.limit_overrides.value_at(slot).overrides) {
-            None => Cow::Borrowed(cluster),
-            Some(LimitOverrides::Full(limits)) => Cow::Borrowed(limits),
-            Some(LimitOverrides::Partial(overrides)) => {
-                let mut limits = cluster.clone();
-                overrides.iter().for_each(|(limit, value)| limit.set(&mut limits, *value));
-                Cow::Owned(limits)
-            }
-        }
+        let Some(slot) = self.limit_overrides.find(namespace) else { return Cow::Borrowed(cluster) };
+        let mut limits = cluster.clone();
+        self.limit_overrides.value_at(slot).overrides.iter().for_each(|(limit, value)| limit.set(&mut limits, *value));
+        Cow::Owned(limits)
     }
 
     pub(crate) fn limit_overrides_of(&self, namespace: &str) -> BTreeMap<Limit, u64> {
-        match self.limit_overrides.find(namespace).map(|slot| &self.limit_overrides.value_at(slot).overrides) {
-            None => BTreeMap::new(),
-            Some(LimitOverrides::Full(limits)) => {
-                Limit::ALL.into_iter().map(|limit| (limit, limit.get(limits))).collect()
-            }
-            Some(LimitOverrides::Partial(overrides)) => overrides.clone(),
-        }
+        let slot = self.limit_overrides.find(namespace);
+        slot.map(|slot| self.limit_overrides.value_at(slot).overrides.clone()).unwrap_or_default()
     }
 
-    /// Replaces a namespace's overrides. With `None`, the namespace inherits all limits from the cluster.
-    pub(crate) fn set_limit_overrides(&mut self, namespace: &str, overrides: Option<LimitOverrides>) {
+    /// Replaces a namespace's overrides. Without any, the namespace has no row, and inherits all limits.
+    pub(crate) fn set_limit_overrides(&mut self, namespace: &str, overrides: BTreeMap<Limit, u64>) {
         let namespace = self.intern_namespace(namespace);
-        let found = self.limit_overrides.find(&*namespace);
-        match (found, overrides) {
-            (Some(slot), Some(overrides))
-                if discriminant(&overrides) == discriminant(&self.limit_overrides.value_at(slot).overrides) =>
-            {
+        let key = || RowKey::LimitOverrides(namespace.clone());
+        match self.limit_overrides.find(&*namespace) {
+            Some(slot) if overrides.is_empty() => {
+                let LimitOverridesRow { overrides: old, dirty_state } = self.limit_overrides.remove_at(slot).value;
+                self.tracker.record_removal(dirty_state, key, || codec::encode(&old));
+            }
+            Some(slot) => {
                 let LimitOverridesRow { overrides: old, dirty_state } = &mut self.limit_overrides.row_mut(slot).value;
-                *dirty_state = self.tracker.record_update(*dirty_state, || old.row_key(namespace), || old.encode());
+                *dirty_state = self.tracker.record_update(*dirty_state, key, || codec::encode(&*old));
                 *old = overrides;
             }
-            (found, overrides) => {
-                if let Some(slot) = found {
-                    let LimitOverridesRow { overrides: old, dirty_state } = self.limit_overrides.remove_at(slot).value;
-                    self.tracker.record_removal(dirty_state, || old.row_key(namespace.clone()), || old.encode());
-                }
-                if let Some(overrides) = overrides {
-                    let dirty_state = self.tracker.record_insert(overrides.row_key(namespace.clone()));
-                    self.limit_overrides.insert_new(namespace, LimitOverridesRow { overrides, dirty_state });
-                }
+            None if overrides.is_empty() => {}
+            None => {
+                let dirty_state = self.tracker.record_insert(key());
+                self.limit_overrides.insert_new(namespace, LimitOverridesRow { overrides, dirty_state });
             }
         }
     }
@@ -73,10 +59,9 @@ impl Tables {
     pub(super) fn restore_limit_overrides(
         &mut self,
         namespace: Arc<str>,
-        overrides: LimitOverrides,
+        overrides: BTreeMap<Limit, u64>,
     ) -> Result<(), RestoreError> {
-        let is_empty = matches!(&overrides, LimitOverrides::Partial(overrides) if overrides.is_empty());
-        if is_empty || self.limit_overrides.contains_key(&namespace) {
+        if overrides.is_empty() || self.limit_overrides.contains_key(&namespace) {
             return Err(inconsistency_error(format!("the limits of namespace {namespace:?} are empty or duplicated")));
         }
         self.limit_overrides.insert_new(namespace, LimitOverridesRow { overrides, dirty_state: DirtyState::default() });

@@ -17,11 +17,7 @@ impl Tables {
     /// Returns the encoded value of a row, or `None` if the row does not exist.
     pub(crate) fn encode_row(&self, key: &RowKey) -> Option<Vec<u8>> {
         match key {
-            RowKey::FullLimitOverrides(namespace) | RowKey::LimitOverrides(namespace) => {
-                let overrides = &self.limit_overrides.get(namespace)?.overrides;
-                // The namespace may have switched to the other kind of row.
-                (overrides.row_key(namespace.clone()) == *key).then(|| overrides.encode())
-            }
+            RowKey::LimitOverrides(namespace) => Some(codec::encode(&self.limit_overrides.get(namespace)?.overrides)),
             RowKey::Lease(lease) => self.leases.get(lease).map(|lease| lease.encode(&self.namespaces)),
             RowKey::Grant(token) => Some(self.grants.get(token)?.encode(&self.locks, &self.leases, &self.requests)),
             RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
@@ -46,10 +42,7 @@ impl Tables {
 
     fn dirty_state_mut(&mut self, key: &RowKey) -> Option<&mut DirtyState> {
         Some(match key {
-            RowKey::FullLimitOverrides(namespace) | RowKey::LimitOverrides(namespace) => {
-                let found = self.limit_overrides.get_mut(namespace)?;
-                (found.overrides.row_key(namespace.clone()) == *key).then_some(&mut found.dirty_state)?
-            }
+            RowKey::LimitOverrides(namespace) => &mut self.limit_overrides.get_mut(namespace)?.dirty_state,
             RowKey::Lease(lease) => &mut self.leases.get_mut(lease)?.dirty_state,
             RowKey::Grant(token) => &mut self.grants.get_mut(token)?.dirty_state,
             RowKey::Waiter(waiter) => &mut self.waiters.get_mut(waiter)?.dirty_state,
@@ -112,15 +105,12 @@ impl Tables {
         self.tracker.take_changes()
     }
 
-    fn limit_override_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
-        self.limit_overrides.iter().map(|(namespace, found)| found.overrides.row_key(namespace.clone()))
-    }
-
     /// Iterates over all row keys except the header's, in ascending order.
     pub(crate) fn row_keys(&self) -> impl Iterator<Item = RowKey> + '_ {
-        self.limit_override_keys()
-            .filter(|key| matches!(key, RowKey::FullLimitOverrides(_)))
-            .chain(self.leases.keys().copied().map(RowKey::Lease))
+        self.leases
+            .keys()
+            .copied()
+            .map(RowKey::Lease)
             .chain(self.grants.keys().copied().map(RowKey::Grant))
             .chain(self.waiters.keys().copied().map(RowKey::Waiter))
             .chain(self.requests.iter().map(|(id, _)| RowKey::Request(*id)))
@@ -129,7 +119,7 @@ impl Tables {
             .chain(self.lease_ends.chunks().map(RowKey::LeaseEnds))
             .chain(self.delays.keys().cloned().map(RowKey::LockDelay))
             .chain(self.released_leases.0.keys().copied().map(RowKey::ReleasedLeases))
-            .chain(self.limit_override_keys().filter(|key| matches!(key, RowKey::LimitOverrides(_))))
+            .chain(self.limit_overrides.keys().cloned().map(RowKey::LimitOverrides))
             .chain(self.released_tokens.0.keys().copied().map(RowKey::ReleasedTokens))
             .chain(self.restore_record.iter().map(|_| RowKey::RestoreRecord))
             .chain(self.access.iter().map(|(principal_id, _)| RowKey::Principal(principal_id)))

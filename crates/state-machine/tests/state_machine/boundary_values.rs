@@ -43,9 +43,8 @@ fn renew_accepts_max_number_of_leases() {
 
 #[test]
 fn equal_ttl_min_and_max_allow_only_that_ttl() {
-    let mut log = TestLog::bootstrapped();
     let limits = Limits { ttl_ms_min: 5_000, ttl_ms_max: 5_000, ..Limits::default() };
-    log.apply(0, Operation::SetLimits(SetLimits { namespace: Some(NAMESPACE.into()), limits }));
+    let mut log = TestLog::bootstrapped_with_limits(limits, Bounds::default());
     log.expect_granted(0, try_lock(req_id(1, 1), "a", 5_000));
     for ttl_ms in [4_999, 5_001] {
         let rejection = log.expect_rejected(0, try_lock(req_id(1, ttl_ms), "b", ttl_ms));

@@ -1,5 +1,6 @@
 //! Tests for the outcomes and rejections of each command.
 
+use crate::limits::change_limits;
 use crate::log::*;
 use crate::session_helpers::*;
 use leasehold_state_machine::*;
@@ -184,26 +185,27 @@ fn capacity_limits_reject_acquires_but_not_releases_or_renewals() {
     let limits = Limits { leases_max: 2, waiters_per_lock_max: 1, ..Limits::default() };
     let mut log = TestLog::bootstrapped_with_limits(limits, Bounds::default());
     let limit_reached = |limit: &str, max| Rejection::LimitReached { limit: limit.into(), max };
-    let first = log.expect_granted(0, try_lock(req_id(1, 1), "a", 60_000));
+    let long_name = "a".repeat(100);
+    let first = log.expect_granted(0, try_lock(req_id(1, 1), &long_name, 60_000));
     // A waiter counts toward the limit because it will create a lease.
-    log.expect_queued(0, lock_with_wait(req_id(2, 1), "a", 60_000, 1_000));
+    log.expect_queued(0, lock_with_wait(req_id(2, 1), &long_name, 60_000, 1_000));
     assert_eq!(log.expect_rejected(0, try_lock(req_id(3, 1), "b", 60_000)), limit_reached("leases_max", 2));
-    let lowered = Limits { leases_max: 0, ttl_ms_max: 200, name_bytes_max: 0, ..Limits::default() };
-    assert_eq!(log.apply(0, Operation::SetLimits(SetLimits { namespace: None, limits: lowered })), Outcome::Done);
+    let limits = [Limit::LeasesMax, Limit::TtlMsMax, Limit::NameBytesMax];
+    let lowered = change_limits(None, &limits.map(|limit| (limit, Some(limit.range().min))));
+    assert!(matches!(log.apply(0, lowered), Outcome::LimitsChanged(_)));
     assert_eq!(log.renew(1, first.lease, None), alive_outcome(60_000));
-    let too_long = RenewOutcome::TtlOutOfRange { min_ms: 100, max_ms: 200 };
+    let too_long = RenewOutcome::TtlOutOfRange { min_ms: 100, max_ms: 30_000 };
     assert_eq!(log.renew(1, first.lease, Some(70_000)), too_long);
     // The waiter was queued before the limits were lowered, so it is still granted.
-    assert!(log.release(2, "a", first.grants[0].token).released);
+    assert!(log.release(2, &long_name, first.grants[0].token).released);
     assert_eq!(log.last_grants().len(), 1);
-    let raised = Limits { waiters_per_lock_max: 1, ..Limits::default() };
-    log.apply(2, Operation::SetLimits(SetLimits { namespace: Some(NAMESPACE.into()), limits: raised }));
-    log.expect_queued(3, lock_with_wait(req_id(5, 1), "a", 60_000, 1_000));
+    log.apply(2, change_limits(Some(NAMESPACE), &limits.map(|limit| (limit, Some(limit.get(&Limits::default()))))));
+    log.expect_queued(3, lock_with_wait(req_id(5, 1), &long_name, 60_000, 1_000));
     assert_eq!(
-        log.expect_rejected(3, lock_with_wait(req_id(6, 1), "a", 60_000, 1_000)),
+        log.expect_rejected(3, lock_with_wait(req_id(6, 1), &long_name, 60_000, 1_000)),
         limit_reached("waiters_per_lock_max", 1)
     );
-    assert_eq!(log.machine.limits("another").leases_max, 0);
+    assert_eq!(log.machine.limits("another").leases_max, 1);
     assert_eq!(log.machine.limits(NAMESPACE).leases_max, Limits::default().leases_max);
 }
 
@@ -223,19 +225,11 @@ fn full_instance_table_rejects_new_instances_without_evicting() {
 }
 
 #[test]
-fn set_limits_rejects_invalid_ttl_range_and_excess_namespaces() {
-    let mut log = TestLog::bootstrapped();
-    let set = |limits| Operation::SetLimits(SetLimits { namespace: None, limits });
-    let bad = Limits { ttl_ms_min: 500, ttl_ms_max: 400, ..Limits::default() };
-    assert_eq!(invalid_field(&log.expect_rejected(0, set(bad))), "limits.ttl_ms_max");
-    assert_eq!(
-        invalid_field(&log.expect_rejected(0, set(Limits { ttl_ms_min: 0, ..Limits::default() }))),
-        "limits.ttl_ms_min"
-    );
+fn overrides_of_excess_namespaces_are_rejected() {
     let bounds = Bounds { limited_namespaces_max: 0, ..Bounds::default() };
     let mut log = TestLog::bootstrapped_with_limits(Limits::default(), bounds);
-    let set_overrides = SetLimits { namespace: Some("x".into()), limits: Limits::default() };
-    assert!(matches!(log.expect_rejected(0, Operation::SetLimits(set_overrides)), Rejection::LimitReached { .. }));
+    let change = change_limits(Some("x"), &[(Limit::LeasesMax, Some(7))]);
+    assert!(matches!(log.expect_rejected(0, change), Rejection::LimitReached { .. }));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use leasehold_state_machine::{
     Bounds, ChangeLimits, LEVEL_CHANGE_LIMITS, Limit, LimitChange, LimitChangeOutcome, Limits, NamespaceUsage,
-    Operation, Outcome, Rejection, SetLevel, SetLimits, StateMachine,
+    Operation, Outcome, Rejection, SetLevel, StateMachine,
 };
 
 use crate::commands::invalid_field;
@@ -50,20 +50,16 @@ fn namespace_inherits_cluster_limits_unless_overridden() {
     assert_eq!(log.machine.limits(NAMESPACE), log.machine.limits("another"));
 }
 
-/// `SetLimits` stores a full set of limits for the namespace, and `ChangeLimits` stores overrides in a different kind
-/// of row. The test switches between the two, both within one checkpoint and across checkpoints.
+/// The row is inserted, updated, removed and inserted again, both within one checkpoint and across checkpoints.
 #[test]
-fn alternating_set_and_change_limits_keeps_rows_consistent() {
+fn changing_overrides_keeps_rows_consistent() {
     for checkpoint in [false, true] {
         let mut log = TestLog::bootstrapped();
         let mut rows: std::collections::BTreeMap<_, _> = log.machine.to_rows().into_iter().collect();
         log.machine.take_changes();
-        let all_limits = Limits { value_bytes_max: 3, ..Limits::default() };
-        let set = Operation::SetLimits(SetLimits { namespace: Some(NAMESPACE.into()), limits: all_limits.clone() });
-        for step in [set.clone(), change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, Some(7))]), set] {
-            log.apply(1, step.clone());
-            let leases_max = if matches!(step, Operation::SetLimits(_)) { all_limits.leases_max } else { 7 };
-            assert_eq!(*log.machine.limits(NAMESPACE), Limits { leases_max, ..all_limits.clone() });
+        for value in [Some(7), Some(8), None, Some(9)] {
+            log.apply(1, change_limits(Some(NAMESPACE), &[(Limit::LeasesMax, value)]));
+            assert_eq!(log.machine.limits(NAMESPACE).leases_max, value.unwrap_or(Limits::default().leases_max));
             assert_eq!(log.machine.peek_state_hash(), log.machine.state_hash());
             if checkpoint {
                 apply_changes(&mut rows, &mut log.machine);

@@ -16,7 +16,6 @@ fn sample_log_at_level(level: u32) -> TestLog {
     log.expect_granted(0, try_lock(req_id(1, 2), "c", 60_000));
     log.release(1, "a", first.grants[0].token);
     log.cancel(2, req_id(9, 9), 4);
-    log.apply(3, Operation::SetLimits(SetLimits { namespace: Some("x".into()), limits: Limits::default() }));
     if level >= LEVEL_CHANGE_LIMITS {
         let changes = vec![LimitChange { limit: Limit::LeasesMax, value: Some(9) }];
         log.apply(3, Operation::ChangeLimits(ChangeLimits { namespace: Some("y".into()), changes }));
@@ -45,7 +44,7 @@ fn state_round_trips_through_rows() {
     let tags: std::collections::BTreeSet<u8> = rows.iter().map(|(key, _)| key[0]).collect();
     assert_eq!(
         tags.into_iter().collect::<Vec<_>>(),
-        (0..=12).collect::<Vec<_>>(),
+        (0..=12).filter(|tag| *tag != 1).collect::<Vec<_>>(),
         "every table but the restore record has a row"
     );
     let mut copy = StateMachine::from_rows(rows.clone()).unwrap();
@@ -113,7 +112,7 @@ fn state_hash_matches_golden_values() {
 }
 
 const EMPTY_STATE_HASH: &str = "cda90b9b41bcd76c83be9dd436f933f8";
-const SAMPLE_STATE_HASH: &str = "90739a9869dae77deeac2c6c02d60fd3";
+const SAMPLE_STATE_HASH: &str = "dae1e93c1444f8b84954bb0bb5fc40db";
 
 #[test]
 fn any_missing_row_is_detected() {

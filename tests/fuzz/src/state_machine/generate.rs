@@ -8,7 +8,7 @@ use leasehold_state_machine::{
     CloseLease, ClusterId, Command, DeleteLatch, FencingToken, ForceRelease, GrantChange, GrantOutcome, HeldLock,
     LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, Limits, LockRequest, LogTime, Mode,
     OpenSession, Operation, OwningSide, Principal, RaiseCounters, RedisMove, RedisSender, Release, Renew, RenewLease,
-    RequestId, Role, SetLatch, SetLevel, SetLimits, SetRedisMove, SetValue, Setting, ShortenGracePeriod, TokenHash,
+    RequestId, Role, SetLatch, SetLevel, SetRedisMove, SetValue, Setting, ShortenGracePeriod, TokenHash,
     TrackedPattern, UpdateGrant, Wait,
 };
 
@@ -95,12 +95,8 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
         27 => gen_force_release(choices, history),
         28 => {
             let namespace = choices.one_in(2).then(|| pick_namespace(choices));
-            if choices.one_in(2) {
-                let changes = (0..choices.byte_below(4)).map(|_| gen_limit_change(choices)).collect();
-                Operation::ChangeLimits(ChangeLimits { namespace, changes })
-            } else {
-                Operation::SetLimits(SetLimits { namespace, limits: gen_limits(choices) })
-            }
+            let changes = (0..choices.byte_below(4)).map(|_| gen_limit_change(choices)).collect();
+            Operation::ChangeLimits(ChangeLimits { namespace, changes })
         }
         29 if choices.one_in(4) => gen_redis_move(choices),
         29 if choices.one_in(2) => gen_setting_change(choices),

@@ -236,8 +236,6 @@ pub const EXPECTED_LABELS: &[&str] = &[
     "Invalid leases[0].ttl_ms",
     "Invalid leases[1].ttl_ms",
     "Invalid leases[2].ttl_ms",
-    "Invalid limits.ttl_ms_max",
-    "Invalid limits.ttl_ms_min",
     "Invalid lock_delay_ms",
     "Invalid locks",
     "Invalid locks[0].mode",

@@ -3,10 +3,11 @@
 
 use leasehold_reference::Model;
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, Batch, Bounds, CancelAcquire, CancelOutcome, Command, Deadlock, DeadlockStep, EntryId,
-    Event, EventKind, FencingToken, ForceRelease, GrantOutcome, HeldLock, LEVEL_MAX, LeaderStamp, LeaseId,
-    LeaseRequest, Limits, LockRequest, LogTime, LossReason, Mode, OpenSession, Operation, Outcome, Rejection, Release,
-    Renew, RenewLease, RenewOutcome, RequestId, SetLimits, StateMachine, Wait,
+    AbandonAcquire, Acquire, Batch, Bounds, CancelAcquire, CancelOutcome, ChangeLimits, Command, Deadlock,
+    DeadlockStep, EntryId, Event, EventKind, FencingToken, ForceRelease, GrantOutcome, HeldLock, LEVEL_MAX,
+    LeaderStamp, LeaseId, LeaseRequest, Limit, LimitChange, Limits, LockRequest, LogTime, LossReason, Mode,
+    OpenSession, Operation, Outcome, Rejection, Release, Renew, RenewLease, RenewOutcome, RequestId, StateMachine,
+    Wait,
 };
 
 use crate::run::bootstrap_command;
@@ -251,8 +252,8 @@ fn dedicated_lease_cannot_be_used_as_session() {
 fn all_or_nothing_renewal_applies_fully_with_duplicate_lease() {
     let mut harness = Harness::bootstrapped();
     harness.open_session(0, 1, 80_000);
-    let limits = Limits { ttl_ms_max: 2_000, ..Limits::default() };
-    harness.apply(0, Operation::SetLimits(SetLimits { namespace: None, limits }));
+    let changes = vec![LimitChange { limit: Limit::TtlMsMax, value: Some(30_000) }];
+    harness.apply(0, Operation::ChangeLimits(ChangeLimits { namespace: None, changes }));
     let one = |ttl_ms| RenewLease { lease: session_id(1), ttl_ms: Some(ttl_ms), exact_for_token: None };
     let renew = Renew { leases: vec![one(100), one(80_000)], all_or_nothing: true };
     let alive = RenewOutcome::Alive { left_ms: 80_000, forced: 0 };

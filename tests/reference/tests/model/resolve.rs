@@ -5,8 +5,7 @@ use leasehold_reference::Model;
 use leasehold_state_machine::{
     Acquire, CancelAcquire, ChangeLimits, CloseLease, ConditionalRenew, EndHold, FencingToken, ForceRelease, HeldLock,
     Hold, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, LimitUnit, LockRequest, LogTime, Mode, OpenSession,
-    Operation, RaiseCounters, Release, Renew, RenewLease, RequestId, SetLevel, SetLimits, SetValue, ShortenGracePeriod,
-    Wait,
+    Operation, RaiseCounters, Release, Renew, RenewLease, RequestId, SetLevel, SetValue, ShortenGracePeriod, Wait,
 };
 use proptest::sample::Index;
 
@@ -130,12 +129,6 @@ const INVALID_SET_VALUE_MUTATIONS: &[fn(&mut SetValue)] =
 
 const INVALID_FORCE_RELEASE_MUTATIONS: &[fn(&mut ForceRelease)] =
     &[|f| f.namespace.clear(), |f| f.name.clear(), |f| f.reason.clear(), |f| f.reason = "for a long reason".into()];
-
-const INVALID_SET_LIMITS_MUTATIONS: &[fn(&mut SetLimits)] = &[
-    |s| s.namespace = Some(String::new()),
-    |s| s.limits.ttl_ms_min = 0,
-    |s| s.limits.ttl_ms_max = s.limits.ttl_ms_min - 1,
-];
 
 const INVALID_CHANGE_LIMITS_MUTATIONS: &[fn(&mut ChangeLimits)] = &[
     |c| c.namespace = Some(String::new()),
@@ -367,19 +360,18 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             apply_mutation(&mut force, mutation.as_ref(), INVALID_FORCE_RELEASE_MUTATIONS);
             Operation::ForceRelease(force)
         }
-        Step::SetLimits { namespace, limits, mutation } => {
-            let namespace = namespace.map(|namespace| NAMESPACES[namespace].to_owned());
-            let mut set = SetLimits { namespace, limits: limits.clone() };
-            apply_mutation(&mut set, mutation.as_ref(), INVALID_SET_LIMITS_MUTATIONS);
-            Operation::SetLimits(set)
-        }
         Step::ChangeLimits { namespace, changes, mutation } => {
             let item = |(limit, value): &(Index, Option<Index>)| {
                 // Keep count limits small, or they would never be reached again.
                 let limit = *limit.get(&Limit::ALL);
                 let LimitRange { min, max, .. } = limit.range();
                 let upper = if limit.unit() == LimitUnit::Count { max.min(6) } else { max };
-                LimitChange { limit, value: value.map(|index| min + index.index((upper - min) as usize + 1) as u64) }
+                // Half of the values are the lowest, which the existing grants and waits are likely to exceed.
+                let count = (upper - min) as usize + 1;
+                LimitChange {
+                    limit,
+                    value: value.map(|index| min + index.index(2 * count).saturating_sub(count) as u64),
+                }
             };
             let namespace = namespace.map(|namespace| NAMESPACES[namespace].to_owned());
             let mut change = ChangeLimits { namespace, changes: changes.iter().map(item).collect() };

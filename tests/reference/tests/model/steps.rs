@@ -1,7 +1,7 @@
 //! Specifications of random logs. Steps contain selectors that are resolved while the log runs, so that a log stays
 //! meaningful when shrinking removes parts of it.
 
-use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, Limits, RedisSender};
+use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, RedisSender};
 use proptest::sample::Index;
 
 use crate::redis_moves::MoveSpec;
@@ -169,11 +169,6 @@ pub enum Step {
     },
     ForceRelease {
         token: TokenSelector,
-        mutation: Option<Index>,
-    },
-    SetLimits {
-        namespace: Option<usize>,
-        limits: Limits,
         mutation: Option<Index>,
     },
     /// Changes individual limits. Each change selects a limit and a value in its range, or `None` to inherit the

@@ -223,9 +223,7 @@ fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
         3 => tracking_step().boxed(),
         2 => move_step().boxed(),
         3 => (token_strategy(), mutation()).prop_map(|(token, mutation)| Step::ForceRelease { token, mutation }),
-        1 => (prop::option::of(0..NAMESPACES.len()), limits_strategy(), mutation())
-            .prop_map(|(namespace, limits, mutation)| Step::SetLimits { namespace, limits, mutation }),
-        2 => (prop::option::weighted(0.8, 0..NAMESPACES.len()), limit_changes(), mutation())
+        3 => (prop::option::weighted(0.8, 0..NAMESPACES.len()), limit_changes(), mutation())
             .prop_map(|(namespace, changes, mutation)| Step::ChangeLimits { namespace, changes, mutation }),
         1 => (1..=LEVEL_MAX).prop_map(|level| Step::SetLevel { level }),
         1 => (-10..2_000i64).prop_map(|delta| Step::RaiseCounters { delta }),
@@ -376,23 +374,4 @@ pub fn high_contention_limits() -> Limits {
 
 fn limit_changes() -> impl Strategy<Value = Vec<(Index, Option<Index>)>> {
     prop::collection::vec((any::<Index>(), prop::option::weighted(0.7, any::<Index>())), 1..4)
-}
-
-fn limits_strategy() -> impl Strategy<Value = Limits> {
-    let leases_max_range = 2..10u64;
-    (50..200u64, 2_000..90_000u64, leases_max_range, 1..5u32, (2..5u32, 2..7u32), (1..4u32, 300..500u64)).prop_map(
-        |(ttl_ms_min, ttl_ms_max, leases_max, waiters_per_lock_max, locks, (name_bytes_max, lock_delay_ms_max))| {
-            Limits {
-                ttl_ms_min,
-                ttl_ms_max,
-                leases_max,
-                waiters_per_lock_max,
-                locks_per_acquire_max: locks.0,
-                locks_per_lease_max: locks.1,
-                name_bytes_max,
-                lock_delay_ms_max,
-                ..bootstrap_limits()
-            }
-        },
-    )
 }
