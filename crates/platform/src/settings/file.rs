@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
+use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
 use rand::RngCore as _;
 
 use super::{find_confusable_char, path, unquote};
@@ -24,31 +25,19 @@ impl std::error::Error for EncodingError {}
 
 /// Decodes UTF-8, or UTF-16 as written on Windows, and strips any byte order mark.
 pub fn decode_text(bytes: &[u8]) -> Result<String, EncodingError> {
-    let (utf16, is_little_endian) = match bytes {
-        [0xff, 0xfe, rest @ ..] => (rest, true),
-        [0xfe, 0xff, rest @ ..] => (rest, false),
-        // UTF-8 text has no zero bytes, so a zero in the first two bytes means UTF-16 without a BOM. Its position gives
-        // the byte order.
-        [first, 0, ..] if *first != 0 => (bytes, true),
-        [0, second, ..] if *second != 0 => (bytes, false),
-        _ => {
-            let text = str::from_utf8(bytes).map_err(|error| {
-                let before = bytes.iter().take(error.valid_up_to());
-                EncodingError { line: 1 + before.filter(|byte| **byte == b'\n').count() }
-            })?;
-            return Ok(text.trim_start_matches('\u{feff}').to_owned());
-        }
+    // UTF-8 text has no zero bytes, so a zero in the first two bytes means UTF-16. Its position gives the byte order.
+    let without_bom = match bytes {
+        [1..=u8::MAX, 0, ..] => UTF_16LE,
+        [0, 1..=u8::MAX, ..] => UTF_16BE,
+        _ => UTF_8,
     };
-    let mut text = String::with_capacity(utf16.len() / 2);
-    let (pairs, rest) = utf16.as_chunks::<2>();
-    let unit = |pair: &[u8; 2]| if is_little_endian { u16::from_le_bytes(*pair) } else { u16::from_be_bytes(*pair) };
-    for character in char::decode_utf16(pairs.iter().map(unit)) {
-        match character {
-            Ok(character) if character != '\0' => text.push(character),
-            _ => return Err(EncodingError { line: 1 + text.matches('\n').count() }),
-        }
+    let (text, encoding, is_malformed) = without_bom.decode(bytes);
+    // UTF-32 decodes as UTF-16 with zeros between the characters.
+    let is_invalid = |c| (is_malformed && c == char::REPLACEMENT_CHARACTER) || (encoding != UTF_8 && c == '\0');
+    match text.split_once(is_invalid) {
+        Some((before, _)) => Err(EncodingError { line: 1 + before.matches('\n').count() }),
+        None => Ok(text.trim_start_matches('\u{feff}').to_owned()),
     }
-    if rest.is_empty() { Ok(text) } else { Err(EncodingError { line: 1 + text.matches('\n').count() }) }
 }
 
 /// Reads a user-specified file. The error message does not start with the path; the caller adds it.
