@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use rustls::pki_types::CertificateDer;
+use yasna::tags::TAG_UTCTIME;
+use yasna::{ASN1Result, BERReader};
 
 use super::error_messages::format_seconds;
 
 /// The same as in the alert `LeaseholdCertificateEnds`.
 const WARNING_PERIOD: Duration = Duration::from_secs(7 * 86_400);
 const VERSION_TAG: u8 = 0xa0;
-const UTC_TIME_TAG: u8 = 0x17;
 
-struct CertificateFields<'a> {
-    issuer: &'a [u8],
-    subject: &'a [u8],
+struct CertificateFields {
+    issuer: Vec<u8>,
+    subject: Vec<u8>,
     /// In seconds since the Unix epoch.
     not_after: u64,
 }
@@ -36,57 +37,34 @@ pub(super) fn chain_expiry(certificates: &[CertificateDer<'_>]) -> Option<u64> {
     let mut others: Vec<_> = others.iter().filter_map(|certificate| parse_fields(certificate)).collect();
     let CertificateFields { mut issuer, not_after: mut expiry, .. } = parse_fields(leaf)?;
     while let Some(next) = others.iter().filter(|other| other.subject == issuer).max_by_key(|other| other.not_after) {
-        let subject = std::mem::replace(&mut issuer, next.issuer);
+        let subject = std::mem::replace(&mut issuer, next.issuer.clone());
         expiry = expiry.min(next.not_after);
         others.retain(|other| other.subject != subject);
     }
     Some(expiry)
 }
 
-fn parse_fields(certificate: &[u8]) -> Option<CertificateFields<'_>> {
-    let (_, certificate, _) = split_der_element(certificate)?;
-    let (_, mut rest, _) = split_der_element(certificate)?;
-    if rest.first() == Some(&VERSION_TAG) {
-        rest = split_der_element(rest)?.2;
-    }
-    // Skip the serial number and the signature algorithm.
-    let (_, issuer, rest) = split_der_element(split_der_element(split_der_element(rest)?.2)?.2)?;
-    let (_, validity, rest) = split_der_element(rest)?;
-    let (_, subject, _) = split_der_element(rest)?;
-    let (tag, end, _) = split_der_element(split_der_element(validity)?.2)?;
-    Some(CertificateFields { issuer, subject, not_after: parse_asn1_time(tag, str::from_utf8(end).ok()?)? })
+fn parse_fields(certificate: &[u8]) -> Option<CertificateFields> {
+    let fields = sequence_elements(sequence_elements(certificate)?.first()?)?;
+    // A certificate of version 1 has no version field.
+    let has_version = fields.first()?.starts_with(&[VERSION_TAG]);
+    let [_serial_number, _algorithm, issuer, validity, subject, ..] = &fields[usize::from(has_version)..] else {
+        return None;
+    };
+    let not_after = yasna::parse_der(sequence_elements(validity)?.last()?, read_unix_time).ok()?.try_into().ok()?;
+    Some(CertificateFields { issuer: issuer.clone(), subject: subject.clone(), not_after })
 }
 
-/// Returns the tag and contents of the first DER element, and the remaining bytes.
-fn split_der_element(der: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let [tag, length, rest @ ..] = der else { return None };
-    let (length, rest) = match length {
-        0..0x80 => (usize::from(*length), rest),
-        _ => {
-            let (bytes, rest) =
-                rest.split_at_checked(usize::from(length & 0x7f)).filter(|(bytes, _)| bytes.len() < 5)?;
-            (bytes.iter().fold(0, |length, byte| length << 8 | usize::from(*byte)), rest)
-        }
-    };
-    let (content, after) = rest.split_at_checked(length)?;
-    Some((*tag, content, after))
+/// Returns the DER encoding of each element of a sequence.
+fn sequence_elements(der: &[u8]) -> Option<Vec<Vec<u8>>> {
+    yasna::parse_der(der, |sequence| sequence.collect_sequence_of(|element| element.read_der())).ok()
 }
 
-/// Parses `YYMMDDhhmmssZ` (years 1950 to 2049) or `YYYYMMDDhhmmssZ` into seconds since the Unix epoch.
-fn parse_asn1_time(tag: u8, text: &str) -> Option<u64> {
-    let (year, rest) = text.split_at_checked(if tag == UTC_TIME_TAG { 2 } else { 4 })?;
-    let year: u64 = year.parse().ok()?;
-    let year = match (tag, year) {
-        (UTC_TIME_TAG, 0..50) => 2000 + year,
-        (UTC_TIME_TAG, _) => 1900 + year,
-        _ => year,
-    };
-    let part = |at: usize| rest.get(at..at + 2)?.parse::<u64>().ok();
-    let (month, day) = (part(0)?, part(2)?);
-    // Compute days since 1970. Treating March as the first month puts the leap day at the end of the year.
-    let (years, months) = if month > 2 { (year, month - 3) } else { (year.checked_sub(1)?, month + 9) };
-    let days = 365 * years + years / 4 - years / 100 + years / 400 + (153 * months + 2) / 5 + day;
-    Some(days.checked_sub(719_469)? * 86_400 + part(4)? * 3_600 + part(6)? * 60 + part(8)?)
+fn read_unix_time(time: BERReader<'_, '_>) -> ASN1Result<i64> {
+    Ok(match time.lookahead_tag()? {
+        TAG_UTCTIME => time.read_utctime()?.datetime().unix_timestamp(),
+        _ => time.read_generalized_time()?.datetime().unix_timestamp(),
+    })
 }
 
 #[cfg(test)]
