@@ -31,6 +31,9 @@ fn main() -> io::Result<()> {
     if env::var_os("CARGO_FEATURE_POSIX_FALLBACKS").is_some() {
         startup.define("POSIX_FALLBACKS", None);
     }
+    if env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static")) {
+        startup.define("STATIC_LIBC", None);
+    }
     // Link the object file directly, because the linker drops a library that nothing references.
     for object in startup.file("src/startup.c").compile_intermediates() {
         println!("cargo:rustc-link-arg-bins={}", object.display());

@@ -85,10 +85,11 @@ def build(target: Path, profile: str, *rustflags: str, machine: str = NATIVE) ->
     if profile == "dist" and size > BYTES_MAX:
         raise SystemExit(f"{path} has {size:,} bytes, more than {BYTES_MAX:,}")
     # To look up a name, the C library loads modules of the machine. In a static program that ends the process on many machines.
+    # crates/leasehold/src/startup.c prevents it.
     symbols = subprocess.run([tool(machine, "nm"), built], check=True, stdout=subprocess.PIPE, text=True).stdout.split()
     if "main" not in symbols:
         raise SystemExit(f"{built} has no symbol table, so its resolver cannot be checked")
-    if "getaddrinfo" in symbols:
-        raise SystemExit(f"{built} lets the C library look up names: use leasehold_platform::names")
+    if "use_builtin_host_lookups" not in symbols:
+        raise SystemExit(f"{built} lets the C library load modules: build crates/leasehold/src/startup.c with STATIC_LIBC")
     printed = subprocess.run([*emulator(machine), path, "--version"], check=True, stdout=subprocess.PIPE, text=True)
     return Binary(path, printed.stdout.split()[1], machine)

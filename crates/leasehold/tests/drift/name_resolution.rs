@@ -1,5 +1,5 @@
-//! Checks that only `platform` resolves host names. The C library's resolver can crash the packaged static binary, and
-//! `deploy/package` finds it there only after a long build.
+//! Checks that only `platform` resolves host names. The lookups of std and tokio block a thread that the
+//! runtime waits for, so a silent name server would delay the exit.
 
 use anyhow::Result;
 

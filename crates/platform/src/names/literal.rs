@@ -14,7 +14,7 @@ pub(crate) fn parse_ip_literal(address: &str) -> Option<SocketAddr> {
 
 /// Parses the forms of `inet_aton`, such as `127.1`, `0x7f.1` and `0177.0.0.1`. Zero-padded numbers that are not valid
 /// octal, as in `010.000.000.009`, make the whole address decimal.
-pub(super) fn parse_ipv4(host: &str) -> Option<Ipv4Addr> {
+fn parse_ipv4(host: &str) -> Option<Ipv4Addr> {
     parse_ipv4_with_radix(host, 8).or_else(|| parse_ipv4_with_radix(host, 10))
 }
 

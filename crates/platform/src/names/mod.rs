@@ -1,12 +1,9 @@
 //! Host name resolution.
 //!
 //! A lookup can take seconds while a name server is down, so connections use the host's last known addresses while the
-//! lookup runs in the background ([`AddressCache`]). The `glibc` module resolves names instead of the C library, which
-//! would block a thread and which a statically linked binary cannot use on every machine.
+//! lookup runs in the background ([`AddressCache`]).
 
 mod cache;
-#[cfg(target_os = "linux")]
-mod glibc;
 mod literal;
 mod race;
 mod system;
@@ -40,9 +37,9 @@ pub trait Resolve: Send + Sync + 'static {
 pub enum ResolveError {
     /// There is no such name, or it has no address.
     Unknown,
-    /// The name servers do not respond.
+    /// The name servers do not respond, or fail temporarily. The C library does not distinguish the two.
     Unanswered,
-    /// The name servers respond with an error, such as SERVFAIL or REFUSED.
+    /// The name servers respond with a permanent error.
     ServerFailure,
 }
 
@@ -50,7 +47,7 @@ impl fmt::Display for ResolveError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Unknown => "cannot resolve the host name: no such host",
-            Self::Unanswered => "cannot resolve the host name: no response from any name server",
+            Self::Unanswered => "cannot resolve the host name: no response from any name server, or only errors",
             Self::ServerFailure => "cannot resolve the host name: the name servers returned an error",
         })
     }
