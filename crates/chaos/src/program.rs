@@ -2,11 +2,11 @@
 //! descendants when this process exits, however that happens.
 
 use std::ffi::{OsStr, OsString};
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::pin::pin;
-use std::process::Stdio;
 use std::time::Duration;
 
 use leasehold_cli_support::exit::Failure;
@@ -93,13 +93,14 @@ impl Program {
         let ControlChannel { instructions: _instructions, mut reports, reaper_pipes } = ControlChannel::new(None)?;
         let (never, margins) =
             (moment_from_nanos(u64::MAX), SignalMargins { sigterm: Duration::ZERO, sigkill: Duration::ZERO });
-        let mut command = ReaperArgs::command(&reaper_pipes, never, margins, None, &self.command)?;
+        let mut command =
+            ReaperArgs::command(&reaper_pipes, never, margins, None, &self.command, File::open("/dev/null")?)?;
         // These may name the user's real cluster, or credentials that the local one rejects.
         for name in leasehold_variables() {
             command.env_remove(name);
         }
         let (output, writer) = io::pipe()?;
-        command.envs(self.variables.iter().cloned()).stdin(Stdio::null()).stdout(writer.try_clone()?).stderr(writer);
+        command.envs(self.variables.iter().cloned()).stdout(writer.try_clone()?).stderr(writer);
         let mut reaper = ReaperArgs::spawn(command)?;
         let reaper_pid = reaper.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         let supervise = async {

@@ -1,9 +1,8 @@
 //! The line-based protocol between `leasehold lock` and its reaper, over two pipes.
 //!
-//! `leasehold lock` creates both pipes and keeps both ends of each. The reaper opens its ends through `/proc/PID/fd`,
-//! or receives them over a socket ([`os::offer_pipes`]). As a result, neither the command nor any other process
-//! inherits a pipe, and passing the descriptors needs no `unsafe` code. The instruction pipe is closed no matter how
-//! `leasehold lock` exits.
+//! `leasehold lock` creates both pipes and keeps both ends of each. The reaper receives its ends over a socket
+//! ([`os::offer_pipes`]), so neither the command nor any other process inherits a pipe. The instruction pipe is closed
+//! no matter how `leasehold lock` exits.
 //!
 //! A third pipe carries the connection settings once. They contain credentials, which must not appear on a command
 //! line.
@@ -11,7 +10,8 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read as _, Write};
-use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
+use std::process::Stdio;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -205,7 +205,7 @@ pub struct ControlChannel {
     pub reaper_pipes: ReaperPipes,
 }
 
-/// The reaper's ends of the pipes. They must stay open until the reaper has opened its own copies.
+/// The reaper's ends of the pipes.
 #[derive(Debug)]
 pub struct ReaperPipes {
     instructions: io::PipeReader,
@@ -220,15 +220,15 @@ impl ReaperPipes {
         self.has_connection
     }
 
-    /// Returns the reaper's `--pipe` arguments.
-    pub fn pipe_args(&self) -> io::Result<Vec<String>> {
-        os::offer_pipes([self.instructions.as_fd(), self.reports.as_fd(), self.connection.as_fd()])
+    /// Returns the stdin to start the reaper with. It delivers the pipes, and `stdin` for the command.
+    pub(crate) fn offer(&self, stdin: BorrowedFd<'_>) -> io::Result<Stdio> {
+        os::offer_pipes(stdin, [self.instructions.as_fd(), self.reports.as_fd(), self.connection.as_fd()])
     }
 }
 
-/// Opens the pipes named by [`ReaperPipes::pipe_args`]. Also returns the serialized connection settings.
-pub fn open_pipes(locations: &[String]) -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
-    let [instructions, reports, connection] = os::receive_pipes(locations)?;
+/// Receives what [`ReaperPipes::offer`] has sent. Also returns the serialized connection settings.
+pub(crate) fn open_pipes() -> io::Result<(MessageReceiver, MessageSender, Vec<u8>)> {
+    let [instructions, reports, connection] = os::receive_pipes()?;
     let mut settings = Vec::new();
     File::from(connection).read_to_end(&mut settings)?;
     Ok((MessageReceiver::new(pipe::Receiver::from_owned_fd(instructions)?), MessageSender::new(reports)?, settings))

@@ -7,6 +7,7 @@
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::pin::pin;
 use std::process::ExitCode;
@@ -55,9 +56,6 @@ pub struct ReaperArgs {
     /// Process id of `leasehold lock`
     #[arg(long)]
     parent: i32,
-    /// Paths of the control, status and settings pipes, or the name of a socket to receive them from
-    #[arg(long, required = true)]
-    pipe: Vec<String>,
     /// Initial lease deadline, in nanoseconds (CLOCK_BOOTTIME)
     #[arg(long)]
     until: u64,
@@ -85,18 +83,19 @@ pub struct ReaperArgs {
 }
 
 impl ReaperArgs {
-    /// Builds the command that runs `leasehold reaper`. Start it with [`Self::spawn`].
+    /// Builds the command that runs `leasehold reaper`. Start it with [`Self::spawn`], and do not set its stdin:
+    /// `command` gets `stdin`.
     pub fn command(
         reaper_pipes: &control::ReaperPipes,
         deadline: Moment,
         margins: SignalMargins,
         wrapper_group: Option<Pid>,
         command: &[OsString],
+        stdin: impl AsFd,
     ) -> std::io::Result<tokio::process::Command> {
         let mut reaper = tokio::process::Command::new(os::current_exe()?);
         reaper.arg0("leasehold").args(["reaper", "--parent", &std::process::id().to_string()]);
-        let pipes = reaper_pipes.pipe_args()?;
-        reaper.args(pipes.iter().flat_map(|location| ["--pipe", location.as_str()]));
+        reaper.stdin(reaper_pipes.offer(stdin.as_fd())?);
         reaper.args(["--until", &control::moment_to_nanos(deadline).to_string()]);
         reaper.args(["--term-ms", &margins.sigterm.as_millis().to_string()]);
         reaper.args(["--kill-ms", &margins.sigkill.as_millis().to_string()]);
@@ -154,8 +153,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     // the command's group may outlive the command.
     os::set_parent_death_signal(Signal::CHILD);
     os::become_subreaper();
-    let (mut instructions, reports, connection) =
-        control::open_pipes(&args.pipe).map_err(|error| failed("pipes", error))?;
+    let (mut instructions, reports, connection) = control::open_pipes().map_err(|error| failed("pipes", error))?;
     let (parent, clock) = (Pid::from_raw(args.parent), Clock::system());
     if getppid() != parent {
         return Err(Failure::internal("`leasehold reaper` is internal: only `leasehold lock` can start it"));

@@ -10,18 +10,20 @@ use std::os::unix::net::SocketAddr;
 
 use rustix::process::{Pid, Signal};
 
+mod pipe_transfer;
 mod signals;
 #[cfg_attr(all(target_os = "linux", not(feature = "posix-fallbacks")), path = "linux/mod.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "posix-fallbacks"), path = "posix/mod.rs")]
 mod system;
 
+pub use pipe_transfer::{offer_pipes, receive_pipes};
 pub use signals::CAN_SHARE_PORTS;
 pub(crate) use signals::{NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 use system::abstract_address;
 pub use system::{
     Process, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,
-    exec_ignoring_sigpipe, ignored_signals, offer_pipes, parent_of, pending_signals, process_table, receive_pipes,
-    set_parent_death_signal, shares_control_group, start_notify_relay,
+    exec_ignoring_sigpipe, ignored_signals, parent_of, pending_signals, process_table, set_parent_death_signal,
+    shares_control_group, start_notify_relay,
 };
 
 /// The environment variable with the address of systemd's socket: a path, or an abstract name prefixed with `@`.

@@ -183,8 +183,8 @@ impl<'a> Supervisor<'a> {
     ) -> io::Result<Child> {
         let wrapper_group = self.terminal.as_ref().and_then(Terminal::interactive_group);
         self.shares_terminal = wrapper_group.is_some();
-        let mut reaper =
-            ReaperArgs::command(reaper_ends, self.reaper_deadline(), self.margins, wrapper_group, command)?;
+        let deadline = self.reaper_deadline();
+        let mut reaper = ReaperArgs::command(reaper_ends, deadline, self.margins, wrapper_group, command, io::stdin())?;
         for (name, value) in &environment.0 {
             match value {
                 Some(value) => reaper.env(name, value),

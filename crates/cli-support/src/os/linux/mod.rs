@@ -15,12 +15,10 @@ use rustix::process::{Signal, getpid, set_child_subreaper, set_parent_process_de
 
 mod fd_passing;
 mod notify;
-mod pipe_transfer;
 mod processes;
 mod sockets;
 
 pub use notify::start_relay as start_notify_relay;
-pub use pipe_transfer::{offer_pipes, receive_pipes};
 pub use processes::{Process, ignored_signals, parent_of, pending_signals, process_table, shares_control_group};
 pub use sockets::connection_owner;
 

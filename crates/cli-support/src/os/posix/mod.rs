@@ -10,12 +10,10 @@ use std::time::Duration;
 
 use rustix::process::{Signal, getpid, getppid, kill_process};
 
-mod pipe_transfer;
 mod processes;
 
 pub use std::env::current_exe;
 
-pub use pipe_transfer::{offer_pipes, receive_pipes};
 pub use processes::{Process, ignored_signals, parent_of, pending_signals, process_table, shares_control_group};
 
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);
