@@ -3,6 +3,9 @@
 //! The line `NAME="prod "` yields different values depending on what reads it: a shell passes `prod `, while `docker
 //! run --env-file` passes `"prod "`. Both must mean the same namespace, so surrounding quotes and whitespace are
 //! stripped repeatedly. Text that looks like a mistake is rejected with an error that shows the correct form.
+//!
+//! A parser of shell words, such as shlex, does not fit: a shell may have removed its quotes already, so `it's` and
+//! `team a` are valid values.
 
 mod credential;
 mod file;
@@ -17,6 +20,8 @@ pub use self::credential::{contains_credential, display_path};
 pub use self::file::{EncodingError, Secret, decode_text, read_bytes, read_text};
 pub use self::path::{InvalidPath, check_path};
 
+/// The quotes of a shell.
+const QUOTES: [char; 2] = ['"', '\''];
 /// Opening and closing quotes, including the typographic ones that word processors insert.
 const QUOTE_PAIRS: [(char, char); 5] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’'), ('„', '“')];
 
@@ -44,18 +49,7 @@ pub enum RemovedChars {
 
 /// An error for text that is probably not what the user intended.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InvalidText {
-    text: String,
-    kind: InvalidTextKind,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum InvalidTextKind {
-    UnmatchedQuote(char),
-    Comment,
-    UnexpandedVariable,
-    InvisibleChar(char),
-}
+pub struct InvalidText(String);
 
 impl fmt::Display for RemovedChars {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -68,40 +62,7 @@ impl fmt::Display for RemovedChars {
 
 impl fmt::Display for InvalidText {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { text, kind } = self;
-        let suggestion: String = match kind {
-            InvalidTextKind::UnmatchedQuote(quote) => {
-                write!(f, "{text:?} has an unmatched {quote} at one end")?;
-                text.trim_matches(['"', '\'']).into()
-            }
-            InvalidTextKind::Comment => {
-                let before = text_before_comment(text).map_or("", unquote);
-                return write!(
-                    f,
-                    "{text:?} contains a comment, which a shell strips but other tools do not: write {before} instead. \
-                     For a literal #, use both kinds of quotes: \"'{text}'\""
-                );
-            }
-            InvalidTextKind::UnexpandedVariable => {
-                return write!(
-                    f,
-                    "{text:?} contains a variable, which a shell expands but other tools do not: write its value \
-                     instead. For a literal $, use the command-line flag"
-                );
-            }
-            InvalidTextKind::InvisibleChar(control) if control.is_control() => {
-                return write!(
-                    f,
-                    "{text:?} contains a line break or another control character: write it on one line, without \
-                     control characters"
-                );
-            }
-            InvalidTextKind::InvisibleChar(hidden) => {
-                write!(f, "{text:?} contains an invisible character (U+{:04X})", u32::from(*hidden))?;
-                text.chars().filter(|c| !is_invisible(*c) && !is_joiner_or_bidi_control(*c)).collect()
-            }
-        };
-        if suggestion.is_empty() { Ok(()) } else { write!(f, ": write {suggestion}") }
+        f.write_str(&self.0)
     }
 }
 
@@ -127,25 +88,34 @@ pub fn clean_env_value(raw: &OsString, verbatim: Option<&OsString>) -> Result<Op
 /// already unquoted the text.
 pub fn clean(text: &str) -> Result<CleanedText, InvalidText> {
     let bare = unquote(text);
-    let invalid = |kind| InvalidText { text: bare.into(), kind };
     let removed = match trim_whitespace(text) {
         _ if bare == text => None,
         trimmed if trimmed == bare => Some(RemovedChars::Whitespace),
         _ => Some(RemovedChars::Quotes),
     };
-    if removed != Some(RemovedChars::Quotes) && text_before_comment(bare).is_some() {
-        return Err(invalid(InvalidTextKind::Comment));
-    }
-    if !trim_whitespace(text).starts_with('\'') && has_shell_variable(bare) {
-        return Err(invalid(InvalidTextKind::UnexpandedVariable));
-    }
-    if let Some(quote) = ['"', '\''].into_iter().find(|quote| bare.starts_with(*quote) || bare.ends_with(*quote)) {
-        return Err(invalid(InvalidTextKind::UnmatchedQuote(quote)));
-    }
-    if let Some(hidden) = find_invisible_char(bare) {
-        return Err(invalid(InvalidTextKind::InvisibleChar(hidden)));
-    }
-    Ok(CleanedText { text: bare.into(), removed })
+    let write = |intended: &str| if intended.is_empty() { String::new() } else { format!(": write {intended}") };
+    let problem = if let Some(before) = text_before_comment(bare).filter(|_| removed != Some(RemovedChars::Quotes)) {
+        format!(
+            "contains a comment, which a shell strips but other tools do not: write {} instead. For a literal #, use \
+             both kinds of quotes: \"'{bare}'\"",
+            unquote(before)
+        )
+    } else if !trim_whitespace(text).starts_with('\'') && has_shell_variable(bare) {
+        "contains a variable, which a shell expands but other tools do not: write its value instead. For a literal $, \
+         use the command-line flag"
+            .to_owned()
+    } else if let Some(quote) = QUOTES.into_iter().find(|quote| bare.starts_with(*quote) || bare.ends_with(*quote)) {
+        format!("has an unmatched {quote} at one end{}", write(bare.trim_matches(QUOTES)))
+    } else if bare.contains(char::is_control) {
+        "contains a line break or another control character: write it on one line, without control characters"
+            .to_owned()
+    } else if let Some(hidden) = find_invisible_char(bare) {
+        let visible = bare.replace(|c| is_invisible(c) || is_joiner_or_bidi_control(c), "");
+        format!("contains an invisible character (U+{:04X}){}", u32::from(hidden), write(&visible))
+    } else {
+        return Ok(CleanedText { text: bare.into(), removed });
+    };
+    Err(InvalidText(format!("{bare:?} {problem}")))
 }
 
 /// Cleans a comma-separated list (`HOST:PORT,HOST:PORT` or `ID=HOST:PORT,…`) and each of its items. Empty items are

@@ -2,52 +2,17 @@
 
 use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::{CredentialKind, find_invisible_char, trim_quotes_and_whitespace, trim_whitespace};
 
 /// An error for a path that probably does not refer to the intended location.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct InvalidPath {
-    path: PathBuf,
-    kind: InvalidPathKind,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum InvalidPathKind {
-    Credential(CredentialKind),
-    Empty,
-    UnexpandedTilde,
-    UnexpandedVariable,
-    /// The path is surrounded by quotes or whitespace. Contains the intended path.
-    QuotesOrWhitespace(String),
-    InvisibleChar(char),
-}
+pub struct InvalidPath(String);
 
 impl fmt::Display for InvalidPath {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let path = &self.path;
-        match &self.kind {
-            InvalidPathKind::Credential(credential) => write!(f, "is {credential}, not a path"),
-            InvalidPathKind::Empty => f.write_str("is empty: specify a directory, such as /var/lib/leasehold"),
-            InvalidPathKind::UnexpandedTilde => write!(
-                f,
-                "{path:?} begins with ~, which was not expanded (shells do so only at the start of a word): use the \
-                 full path, such as /home/me/leasehold"
-            ),
-            InvalidPathKind::UnexpandedVariable => {
-                write!(f, "{path:?} contains a $, but variables are not expanded here: use the full path")
-            }
-            InvalidPathKind::QuotesOrWhitespace(intended) => {
-                write!(
-                    f,
-                    "{path:?} is surrounded by quotes or spaces, which would become part of the name: write {intended}"
-                )
-            }
-            InvalidPathKind::InvisibleChar(hidden) => {
-                write!(f, "{path:?} contains an invisible character (U+{:04X}): retype it", u32::from(*hidden))
-            }
-        }
+        f.write_str(&self.0)
     }
 }
 
@@ -61,32 +26,33 @@ pub fn check_path(path: &Path) -> Result<(), InvalidPath> {
     let Some(text) = path.to_str() else { return Ok(()) };
     let intended = trim_quotes_and_whitespace(text);
     let has_outer_quote = text.starts_with(['"', '\'', '“', '‘', '„']) || text.ends_with(['"', '\'']);
-    let kind = if let Some(credential) = CredentialKind::find_in_path(path) {
-        InvalidPathKind::Credential(credential)
+    let problem = if let Some(credential) = CredentialKind::find_in_path(path) {
+        format!("is {credential}, not a path")
     } else if text.is_empty() {
-        InvalidPathKind::Empty
+        "is empty: specify a directory, such as /var/lib/leasehold".to_owned()
     } else if intended.starts_with('~') {
-        InvalidPathKind::UnexpandedTilde
+        format!(
+            "{text:?} begins with ~, which was not expanded (shells do so only at the start of a word): use the full \
+             path, such as /home/me/leasehold"
+        )
     } else if text.contains('$') {
-        InvalidPathKind::UnexpandedVariable
+        format!("{text:?} contains a $, but variables are not expanded here: use the full path")
     } else if trim_whitespace(text) != text || has_outer_quote {
-        InvalidPathKind::QuotesOrWhitespace(intended.to_owned())
+        format!("{text:?} is surrounded by quotes or spaces, which would become part of the name: write {intended}")
     } else if let Some(hidden) = find_invisible_char(text) {
-        InvalidPathKind::InvisibleChar(hidden)
+        format!("{text:?} contains an invisible character (U+{:04X}): retype it", u32::from(hidden))
     } else {
         return Ok(());
     };
-    Err(InvalidPath { path: path.to_owned(), kind })
+    Err(InvalidPath(problem))
 }
 
 /// Describes a read error, with a hint if the file is missing and its path looks like a mistake.
 pub(super) fn describe_read_error(path: &Path, error: &io::Error) -> String {
     let exists = !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::InvalidFilename);
-    match check_path(path) {
-        Err(InvalidPath { kind: InvalidPathKind::Credential(credential), .. }) if !exists => {
-            format!("is {credential}: write it to a file, and pass the file's path")
-        }
-        Err(invalid) if !exists => format!("cannot be read: {error}. {invalid}"),
+    match (CredentialKind::find_in_path(path), check_path(path)) {
+        (Some(credential), _) if !exists => format!("is {credential}: write it to a file, and pass the file's path"),
+        (_, Err(invalid)) if !exists => format!("cannot be read: {error}. {invalid}"),
         _ => format!("cannot be read: {error}"),
     }
 }
