@@ -237,6 +237,7 @@ fn config_accepts_common_value_formats_and_explains_invalid_ones() {
         ("[tuning]\nheartbeat = 5s", "use heartbeat = \"5s\", with the quotes"),
         ("[tuning]\nheartbeat = true", "use a value such as"),
         ("[tuning]\nmemory-mib = '1.5MB'", "use a whole number of MiB"),
+        ("[tuning]\nlog-mib = '2GiB'", "without a unit"),
         ("peers = 1", "use peers = "),
         ("node-id\u{a0}= 1", "U+00A0"),
     ] {
@@ -247,7 +248,7 @@ fn config_accepts_common_value_formats_and_explains_invalid_ones() {
 
 #[test]
 fn sizes_keywords_and_booleans_accept_common_spellings() {
-    for size in ["2048", "2_048", "'2048'", "'2GiB'", "'2 gb'", "2048.0", "'2048 MiB'"] {
+    for size in ["2048", "2_048", "'2048'", "2048.0"] {
         let text = format!("{MINIMAL_CONFIG}[tuning]\nmemory-mib = {size}");
         assert_eq!(load_config(text.as_bytes()).unwrap().frontend.memory_max, Some(2 << 30), "{size}");
     }

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
+use clap::Command;
+use clap::builder::{BoolishValueParser, TypedValueParser as _};
 use leasehold_platform::settings::{self, Secret};
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, IntoDeserializer as _, Visitor};
@@ -68,11 +70,8 @@ pub(super) fn node_id<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Opti
 /// Deserializes a boolean in any spelling that the flags accept.
 pub(super) fn boolean<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<bool>, D::Error> {
     let Scalar { text, .. } = deserializer.deserialize_any(ScalarVisitor("true or false"))?;
-    match text.to_lowercase().as_str() {
-        "true" | "yes" | "on" | "1" | "t" | "y" => Ok(Some(true)),
-        "false" | "no" | "off" | "0" | "f" | "n" => Ok(Some(false)),
-        _ => Err(Error::custom(format!("{text:?} is not a valid boolean: use true or false"))),
-    }
+    let value = BoolishValueParser::new().parse_ref(&Command::default(), None, text.as_ref());
+    value.map(Some).map_err(|_| Error::custom(format!("{text:?} is not a valid boolean: use true or false")))
 }
 
 /// Deserializes a password into a `Secret`, which hides it in `Debug` output.
@@ -86,26 +85,11 @@ pub(super) fn keyword<'de, T: Deserialize<'de>, D: Deserializer<'de>>(deserializ
     T::deserialize(settings::trim_whitespace(&text).to_lowercase().into_deserializer()).map(Some)
 }
 
-/// Deserializes a size as a number of MiB. The unit suffix is optional.
+/// Deserializes a size in MiB, without a unit.
 pub(super) fn mib<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
     let Scalar { text, .. } = deserializer.deserialize_any(ScalarVisitor("a number of MiB"))?;
-    let digits = text.trim_end_matches(|c: char| c.is_alphabetic());
-    let multiplier = match text[digits.len()..].to_lowercase().as_str() {
-        "" | "m" | "mb" | "mib" => Some(1),
-        "g" | "gb" | "gib" => Some(1 << 10),
-        "t" | "tb" | "tib" => Some(1 << 20),
-        _ => None,
-    };
-    let number = digits.trim_end().replace('_', "");
-    let whole = number.parse::<u64>().ok().and_then(|number| number.checked_mul(multiplier?));
-    // Accept a fraction if it is a whole number of MiB, such as 0.5 GiB.
-    let fractional =
-        || number.parse::<f64>().ok().zip(multiplier).map(|(number, multiplier)| number * multiplier as f64);
-    let whole = whole
-        .or_else(|| fractional().filter(|mib| mib.fract() == 0.0 && (0.0..1e12).contains(mib)).map(|mib| mib as u64));
-    whole.map(Some).ok_or_else(|| {
-        Error::custom(format!("{text:?} is not a valid size: use a whole number of MiB, such as 512 or \"2GiB\""))
-    })
+    let invalid = |_| format!("{text:?} is not a valid size: use a whole number of MiB without a unit, such as 2048");
+    text.parse().map(Some).map_err(invalid).map_err(Error::custom)
 }
 
 /// Deserializes a duration. It must be a string, because a bare number has no unit.
