@@ -8,6 +8,7 @@ use anstyle::{AnsiColor, Style};
 use leasehold_cli_support::exit::Exit;
 use leasehold_cli_support::output::{format_age_ms, sanitize, to_millis};
 use leasehold_client::{TopEntry, TopResponse};
+use textwrap::WordSplitter;
 use unicode_width::UnicodeWidthStr;
 
 use super::LIMIT_MAX;
@@ -95,15 +96,8 @@ fn messages(snapshot: &Snapshot, outdated_by: Option<Duration>) -> Vec<(String, 
 
 /// Indents all lines but the first.
 fn wrap(text: &str, style: Style, width: usize) -> Vec<Line> {
-    let mut lines: Vec<String> = Vec::new();
-    for word in text.split(' ') {
-        match lines.last_mut() {
-            Some(line) if line.width() + 1 + word.width() <= width => *line += &format!(" {word}"),
-            Some(_) => lines.push(format!("  {word}")),
-            None => lines.push(word.to_owned()),
-        }
-    }
-    lines.into_iter().map(|text| Line { text, style }).collect()
+    let options = textwrap::Options::new(width).subsequent_indent("  ").word_splitter(WordSplitter::NoHyphenation);
+    textwrap::wrap(text, options).into_iter().map(|text| Line { text: text.into_owned(), style }).collect()
 }
 
 /// Returns the tables, the most important first. Only that of the locks can be empty.
