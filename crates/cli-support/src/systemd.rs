@@ -1,4 +1,6 @@
 //! Sends `sd_notify(3)` messages to systemd.
+//!
+//! The sd-notify crate cannot send to an abstract socket, which systemd and the relay of `leasehold lock` use.
 
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

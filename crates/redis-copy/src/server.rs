@@ -1,4 +1,6 @@
 //! A minimal Redis client, for both a real Redis and the Redis port of a node.
+//!
+//! The redis crate cannot run `MONITOR` on a connection of our dialer, so it would need its own TLS and host lookups.
 
 use std::fmt::Display;
 use std::time::Duration;

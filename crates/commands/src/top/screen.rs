@@ -1,4 +1,6 @@
 //! Takes over the terminal, draws on it, and restores it.
+//!
+//! crossterm, and ratatui on top of it, offer only a fully raw mode, in which Ctrl-C and Ctrl-Z send no signals.
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;

@@ -1,4 +1,6 @@
 //! Fits a table into the width of the terminal.
+//!
+//! comfy-table narrows every column of a table that does not fit, and so cuts numbers. It cannot drop columns instead.
 
 use anstyle::Style;
 use leasehold_cli_support::output::sanitize;

@@ -1,4 +1,7 @@
-//! The Prometheus text format.
+//! The Prometheus text format, for the metrics that are computed at each scrape.
+//!
+//! metrics-exporter-prometheus cannot write these. It builds a histogram only from single samples, not from bucket
+//! counts. It also gives `a\b` and `a\\b` the same label, so two locks would share a series.
 
 use std::borrow::Borrow;
 use std::fmt::{Display, Write as _};
@@ -108,6 +111,7 @@ mod tests {
     #[test]
     fn label_values_are_escaped() {
         assert_eq!(label("lock", "a \"b\" \\c\n"), r#"lock="a \"b\" \\c\n""#);
+        assert_eq!(label("lock", r"a\\b"), r#"lock="a\\\\b""#);
     }
 
     #[test]
