@@ -6,7 +6,7 @@ import asyncio
 from functools import partial
 from pathlib import Path
 
-from harness.checks import until
+from harness.checks import require, until
 from harness.cluster import Cluster
 from harness.driver import Driver
 from harness.proxy import node_error
@@ -131,13 +131,29 @@ async def windows_files(trial: Trial) -> None:
     ca = trial.directory / "ca.pem"
     trial.set_ca(ca)
     texts = {token: token.read_text(), ca: cluster.ca.read_text()}
-    for encoding in ("utf-8", "utf-16-le", "utf-16-be"):
-        for mark in ("", "\ufeff"):
-            trial.step(f"{encoding} {'with' if mark else 'without'} a byte order mark")
-            for file, text in texts.items():
-                _replace(file, (mark + text.replace("\n", "\r\n")).encode(encoding))
-            driver = await trial.new_client(driver, (await trial.proxy(cluster.nodes[0])).address)
-            await driver.cycle(trial.unique("windows"))
+    for encoding in ("utf-8", "utf-8-sig"):
+        trial.step(encoding)
+        for file, text in texts.items():
+            _replace(file, text.replace("\n", "\r\n").encode(encoding))
+        driver = await trial.new_client(driver, (await trial.proxy(cluster.nodes[0])).address)
+        await driver.cycle(trial.unique("windows"))
+
+
+async def utf16_files(trial: Trial) -> None:
+    cluster, driver = await trial.cluster(secure=True), None
+    _, token = await trial.set_token(cluster)
+    ca = trial.directory / "ca.pem"
+    _replace(ca, cluster.ca.read_bytes())
+    trial.set_ca(ca)
+    for file in (token, ca):
+        text = file.read_text()
+        for encoding in ("utf-16", "utf-16-be"):
+            trial.step(f"{file.name} in {encoding}")
+            _replace(file, text.encode(encoding))
+            driver = await trial.new_client(driver, trial.address(cluster.nodes[0]))
+            _, message = await driver.start(trial.unique("windows")).expect("error", "rejected", "unavailable", containing="UTF-8")
+            require(str(file) in message, f"the error does not name the file: {message}")
+        _replace(file, text.encode())
 
 
 async def tls_host_names(trial: Trial) -> None:
@@ -159,5 +175,6 @@ SCENARIOS = [
     Scenario("token-rotation-plain", partial(token_rotation, plain=True)),
     Scenario("token-revocation", token_revocation, ALL),
     Scenario("windows-files", windows_files, ALL),
+    Scenario("utf-16-files", utf16_files),
     Scenario("tls-host-names", tls_host_names, ALL),
 ]

@@ -9,7 +9,10 @@ export async function createReader(source: Source): Promise<() => string> {
   const { readFileSync } = await importBuiltin("fs");
   return () => {
     try {
-      return decode(readFileSync(source.file));
+      const text = readFileSync(source.file, "utf8");
+      // UTF-16 has zero bytes.
+      if (text.includes("\0")) throw new Error(`${source.file} is not UTF-8 text: save it as UTF-8`);
+      return text.replace(/^\ufeff/, "");
     } catch (cause) {
       throw new TypeError(`cannot read ${source.variable}: ${(cause as Error).message}`, { cause });
     }
@@ -18,15 +21,4 @@ export async function createReader(source: Source): Promise<() => string> {
 
 export function trimQuotes(text: string): string {
   return text.replace(/^["'\s]+|["'\s]+$/g, "");
-}
-
-/** Decodes UTF-8, or UTF-16 in either byte order. The result has no byte order mark, and its lines end with LF. */
-function decode(bytes: Buffer): string {
-  const [first, second] = bytes;
-  // UTF-8 text contains no zero bytes, so the position of one reveals the byte order of UTF-16 that has no byte order mark.
-  const isLittleEndian = (first === 0xff && second === 0xfe) || (first !== 0 && second === 0);
-  const isBigEndian = (first === 0xfe && second === 0xff) || (first === 0 && second !== 0);
-  if (isBigEndian) bytes.swap16();
-  const text = bytes.toString(isLittleEndian || isBigEndian ? "utf16le" : "utf8");
-  return text.replace(/^\ufeff+/, "").replace(/\r\n?/g, "\n");
 }

@@ -5,12 +5,10 @@ from __future__ import annotations
 import ipaddress
 import os
 import ssl
-from contextlib import suppress
 from pathlib import Path
 from typing import Iterable, List, Optional, Sequence, Union
 
 from .addresses import DEFAULT_PORT, Node, parse_nodes
-from .text import decode
 
 
 class TokenFileError(ValueError):
@@ -32,7 +30,9 @@ def load_token(explicit: Optional[str]) -> str:
         # `leasehold lock` uses the same variable to pass a fencing token to its command.
         return token if token.startswith("lht_") else ""
     try:
-        token = _unquote(decode(Path(path).read_bytes()))
+        token = _unquote(Path(path).read_text("utf-8-sig", errors="replace"))
+        if "\0" in token:  # As in UTF-16.
+            raise ValueError(f"{path} is not UTF-8 text: save it as UTF-8")
         check_token(token, [])
     except (OSError, ValueError) as error:
         raise TokenFileError(f"cannot read LEASEHOLD_TOKEN_FILE: {error}") from None
@@ -71,15 +71,9 @@ def _unquote(text: str) -> str:
 
 def _load_ca(path: str) -> ssl.SSLContext:
     try:
-        data = Path(path).read_bytes()
-        with suppress(ValueError):
-            # OpenSSL accepts more kinds of PEM blocks from a file than from memory, so the file is converted only if necessary.
-            text = decode(data)
-            if text.strip() and text.encode() != data.replace(b"\r\n", b"\n"):
-                return ssl.create_default_context(cadata=text.encode("ascii", "replace").decode())
         return ssl.create_default_context(cafile=path)
     except OSError as error:  # Includes ssl.SSLError.
-        raise ValueError(f"cannot load a CA certificate from {path}: {error}") from error
+        raise ValueError(f"cannot load a CA certificate from {path}, which must be PEM in plain UTF-8: {error}") from error
 
 
 def _is_loopback(host: str) -> bool:

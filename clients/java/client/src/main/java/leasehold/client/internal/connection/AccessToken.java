@@ -1,5 +1,7 @@
 package leasehold.client.internal.connection;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -75,11 +77,13 @@ public final class AccessToken {
         // Do not leak a token that was mistakenly passed as the path.
         var name = "the token file" + (file.toString().contains("lht_") ? "" : " " + file);
         try {
-            var text = TextFile.decode(Files.readAllBytes(file))
-                    .replaceAll("^[\\s\\h\"']+|[\\s\\h\"']+$", "")
+            var text = new String(Files.readAllBytes(file), UTF_8)
+                    .replaceAll("^[\\ufeff\\s\\h\"']+|[\\s\\h\"']+$", "")
                     .strip();
             if (text.isEmpty()) {
                 error = name + " is empty";
+            } else if (text.contains("\0")) { // As in UTF-16.
+                error = name + " is not UTF-8 text: save it as UTF-8";
             } else if (!isValid(text)) {
                 error = name + " contains an invalid character";
             } else {

@@ -13,6 +13,7 @@ import java.security.KeyStore;
 import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
 import java.security.cert.X509Certificate;
+import java.util.Arrays;
 import java.util.List;
 import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SNIServerName;
@@ -27,22 +28,22 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Tls {
     /** The dNSName type of a subject alternative name (RFC 5280). */
     private static final Integer DNS_NAME = 2;
-    /** The first byte of a DER-encoded certificate. */
-    private static final byte DER_SEQUENCE = 0x30;
+    /** CertificateFactory reads both PEM and DER, but misses a PEM header that follows these bytes. */
+    private static final byte[] BYTE_ORDER_MARK = "\ufeff".getBytes(UTF_8);
 
     private Tls() {}
 
     /** Returns a socket factory that trusts only the certificates in {@code caFile}. */
     public static SSLSocketFactory socketFactoryTrusting(Path caFile) {
         try {
-            var bytes = Files.readAllBytes(caFile);
-            if (bytes.length < 2 || bytes[0] != DER_SEQUENCE || bytes[1] >= 0) {
-                bytes = TextFile.decode(bytes).getBytes(UTF_8);
+            var bytes = new ByteArrayInputStream(Files.readAllBytes(caFile));
+            if (!Arrays.equals(bytes.readNBytes(BYTE_ORDER_MARK.length), BYTE_ORDER_MARK)) {
+                bytes.reset();
             }
             var store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
             var certificates = CertificateFactory.getInstance("X.509");
-            for (var certificate : certificates.generateCertificates(new ByteArrayInputStream(bytes))) {
+            for (var certificate : certificates.generateCertificates(bytes)) {
                 store.setCertificateEntry("ca-" + store.size(), certificate);
             }
             if (store.size() == 0) {
@@ -54,7 +55,9 @@ public final class Tls {
             context.init(null, trust.getTrustManagers(), null);
             return context.getSocketFactory();
         } catch (IOException | GeneralSecurityException error) {
-            throw new IllegalArgumentException("cannot read the certificate in " + caFile + ": " + error, error);
+            throw new IllegalArgumentException(
+                    "cannot read the certificate in " + caFile + ", which must be DER, or PEM in UTF-8: " + error,
+                    error);
         }
     }
 
