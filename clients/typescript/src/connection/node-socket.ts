@@ -13,6 +13,9 @@ const [NORMAL_CLOSURE, POLICY_VIOLATION] = [1000, 1008];
 /**
  * A minimal WebSocket client. Node.js has none before version 22, and the built-in one accepts neither a custom CA nor an IP address to
  * dial.
+ *
+ * The package `ws` fails webpack.test.ts. If it is bundled, an application's build warns that ws's optional native modules are missing.
+ * If it is hidden from the bundler, the bundle cannot load it.
  */
 export class NodeSocket implements Socket {
   readonly #upgrade: ClientRequest;

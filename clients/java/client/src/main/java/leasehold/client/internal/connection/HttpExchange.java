@@ -11,6 +11,7 @@ import leasehold.client.internal.selection.Response;
 
 /**
  * A plain HTTP request. It occupies a thread and a connection until the response arrives or the request is cancelled.
+ * {@link WebSocket} explains why it does not use the JDK's HTTP client.
  */
 final class HttpExchange implements Call.Carrier {
     private final Call call;

@@ -98,6 +98,7 @@ public final class Tls {
         }
     }
 
+    /** The JDK's own check rejects a Docker Compose name such as {@code shop_locks_1} as an illegal domain name. */
     static void verifyName(X509Certificate certificate, String name) throws CertificateException {
         int dot = name.indexOf('.');
         var wildcard = dot > 0 && dot < name.lastIndexOf('.') ? "*" + name.substring(dot) : name;

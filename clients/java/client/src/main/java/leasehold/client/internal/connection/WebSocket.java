@@ -22,6 +22,10 @@ import leasehold.client.internal.selection.Constants;
 /**
  * Performs the I/O for a connection to {@code /v1/connect}. One thread connects and reads, and another writes, so a
  * node that stops reading blocks neither the event loop nor a caller.
+ *
+ * <p>The JDK's HTTP client cannot replace this class or {@link HttpExchange}. Given a name, it chooses the IP address
+ * itself, so a lock is lost if that address hangs (scenario {@code hung-address-of-name}). Given an IP address, it
+ * sends that as the Host header. It also rejects TLS for a name with an underscore (scenario {@code tls-host-names}).
  */
 final class WebSocket {
     /** Receives connection events on the event loop. */
