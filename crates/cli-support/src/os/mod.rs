@@ -2,7 +2,7 @@
 //!
 //! The feature `posix-fallbacks` selects the fallbacks on Linux too, so that the tests can run them. It also
 //! switches `signals` and the log's `file_system` module. It does not affect the client's clock, or
-//! the code that reads memory limits, resolver settings and CPU usage where their files exist.
+//! the code that reads memory limits and CPU usage where their files exist.
 
 use std::io;
 use std::os::unix::ffi::OsStrExt as _;
