@@ -33,9 +33,10 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, EncodingError> {
     };
     let (text, encoding, is_malformed) = without_bom.decode(bytes);
     // UTF-32 decodes as UTF-16 with zeros between the characters.
-    let is_invalid = |c| (is_malformed && c == char::REPLACEMENT_CHARACTER) || (encoding != UTF_8 && c == '\0');
-    match text.split_once(is_invalid) {
-        Some((before, _)) => Err(EncodingError { line: 1 + before.matches('\n').count() }),
+    let zero = if encoding == UTF_8 { None } else { text.find('\0') };
+    let replacement = if is_malformed { text.find(char::REPLACEMENT_CHARACTER) } else { None };
+    match zero.or(replacement) {
+        Some(at) => Err(EncodingError { line: 1 + text[..at].matches('\n').count() }),
         None => Ok(text.trim_start_matches('\u{feff}').to_owned()),
     }
 }
