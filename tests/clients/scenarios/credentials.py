@@ -139,6 +139,18 @@ async def windows_files(trial: Trial) -> None:
         await driver.cycle(trial.unique("windows"))
 
 
+async def concatenated_ca_files(trial: Trial) -> None:
+    cluster = await trial.cluster(secure=True)
+    await trial.set_token(cluster)
+    other = Cluster(cluster.binary, trial.directory, secure=True)
+    await other.enable_tls()
+    both = trial.directory / "both.pem"
+    both.write_bytes(b"".join(ca.read_text().encode("utf-8-sig") for ca in (other.ca, cluster.ca)))
+    trial.set_ca(both)
+    driver = await trial.new_client(None, trial.address(cluster.nodes[0]))
+    await driver.cycle(trial.unique("windows"))
+
+
 async def utf16_files(trial: Trial) -> None:
     cluster, driver = await trial.cluster(secure=True), None
     _, token = await trial.set_token(cluster)
@@ -175,6 +187,7 @@ SCENARIOS = [
     Scenario("token-rotation-plain", partial(token_rotation, plain=True)),
     Scenario("token-revocation", token_revocation, ALL),
     Scenario("windows-files", windows_files, ALL),
+    Scenario("concatenated-ca-files", concatenated_ca_files),
     Scenario("utf-16-files", utf16_files),
     Scenario("tls-host-names", tls_host_names, ALL),
 ]

@@ -1,7 +1,7 @@
 package leasehold.client.internal.connection;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.US_ASCII;
-import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
@@ -13,7 +13,6 @@ import java.security.KeyStore;
 import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
 import java.security.cert.X509Certificate;
-import java.util.Arrays;
 import java.util.List;
 import javax.net.ssl.SNIHostName;
 import javax.net.ssl.SNIServerName;
@@ -28,18 +27,18 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Tls {
     /** The dNSName type of a subject alternative name (RFC 5280). */
     private static final Integer DNS_NAME = 2;
-    /** CertificateFactory reads both PEM and DER, but misses a PEM header that follows these bytes. */
-    private static final byte[] BYTE_ORDER_MARK = "\ufeff".getBytes(UTF_8);
+    /** The UTF-8 byte order mark, as ISO 8859-1 decodes it. */
+    private static final String BYTE_ORDER_MARK = "\u00ef\u00bb\u00bf";
 
     private Tls() {}
 
     /** Returns a socket factory that trusts only the certificates in {@code caFile}. */
     public static SSLSocketFactory socketFactoryTrusting(Path caFile) {
         try {
-            var bytes = new ByteArrayInputStream(Files.readAllBytes(caFile));
-            if (!Arrays.equals(bytes.readNBytes(BYTE_ORDER_MARK.length), BYTE_ORDER_MARK)) {
-                bytes.reset();
-            }
+            // CertificateFactory reads both PEM and DER, but skips a PEM block that follows a byte order mark.
+            // Concatenated files have one before each block. ISO 8859-1 preserves all other bytes.
+            var content = Files.readString(caFile, ISO_8859_1).replace(BYTE_ORDER_MARK + "-----", "-----");
+            var bytes = new ByteArrayInputStream(content.getBytes(ISO_8859_1));
             var store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
             var certificates = CertificateFactory.getInstance("X.509");
