@@ -1,12 +1,9 @@
-//! Passes file descriptors over abstract Unix sockets, which need no file system.
+//! Sends and receives the messages that the relay forwards, with their file descriptors.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::os::linux::net::SocketAddrExt as _;
-use std::os::unix::net::SocketAddr;
 
-use leasehold_client::SessionId;
 use rustix::cmsg_space;
 use rustix::net::{
     RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags, UCred,
@@ -15,13 +12,6 @@ use rustix::net::{
 
 /// The kernel's limit on file descriptors per message (`SCM_MAX_FD`).
 const DESCRIPTORS_MAX: usize = 253;
-
-/// Returns a new random abstract socket name and its address. The name is visible to other processes once it is bound.
-pub(super) fn new_abstract_address(purpose: &str) -> io::Result<(String, SocketAddr)> {
-    let name = format!("leasehold-{purpose}-{}", SessionId::random());
-    let address = SocketAddr::from_abstract_name(&name)?;
-    Ok((name, address))
-}
 
 #[derive(Debug)]
 pub(super) struct ReceivedMessage {

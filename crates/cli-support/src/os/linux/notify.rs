@@ -11,7 +11,7 @@ use rustix::net::UCred;
 use rustix::net::sockopt::set_socket_passcred;
 use rustix::process::{Pid, geteuid, getpid};
 
-use super::{fd_passing, parent_of};
+use super::{abstract_address, fd_passing, parent_of};
 use crate::os::notify_socket_address;
 
 /// The maximum message size that systemd reads.
@@ -31,8 +31,8 @@ pub fn start_relay(on_message: impl Fn(&[u8]) + Send + 'static) -> Option<String
 fn spawn_relay(systemd_address: &SocketAddr, on_message: impl Fn(&[u8]) + Send + 'static) -> io::Result<String> {
     let systemd_socket = UnixDatagram::unbound()?;
     systemd_socket.connect_addr(systemd_address)?;
-    let (name, address) = fd_passing::new_abstract_address("notify")?;
-    let socket = UnixDatagram::bind_addr(&address)?;
+    let name = format!("leasehold-notify-{:032x}", rand::random::<u128>());
+    let socket = UnixDatagram::bind_addr(&abstract_address(name.as_bytes())?)?;
     set_socket_passcred(&socket, true)?;
     std::thread::Builder::new().name("notify".to_owned()).spawn(move || {
         let mut message = [0; MESSAGE_BYTES_MAX];
