@@ -6,7 +6,7 @@ use std::{env, fs, io};
 
 /// The source paths that are hashed into the build id. A change to any of them rebuilds this crate anyway, so the build
 /// id causes no extra rebuilds.
-const SOURCE_PATHS: [&str; 15] = [
+const SOURCE_PATHS: [&str; 16] = [
     "../../Cargo.lock",
     "../chaos/src",
     "../cli-support/src",
@@ -15,6 +15,7 @@ const SOURCE_PATHS: [&str; 15] = [
     "../frontend/src",
     "../json/src",
     "../local-cluster/src",
+    "../os/src",
     "../platform/src",
     "../proto/src",
     "../reaper/src",

@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use leasehold_cli_support::os;
 use leasehold_local_cluster::{Chunk, NodeAddresses, bind_five_digit_port, relay};
+use leasehold_os as os;
 use leasehold_platform::net::ByteStream;
 use leasehold_platform::tls::Protocol;
 use rand::seq::IndexedRandom as _;

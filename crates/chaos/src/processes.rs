@@ -2,7 +2,7 @@
 
 use std::iter::successors;
 
-use leasehold_cli_support::os::{self, Process};
+use leasehold_os::{self as os, Process};
 use leasehold_reaper::descendants;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 

@@ -10,10 +10,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::os;
 use leasehold_cli_support::output::sanitize;
 use leasehold_cli_support::signals;
 use leasehold_local_cluster::{LocalSecret, NodeAddresses, client_variables, leasehold_variables};
+use leasehold_os as os;
 use leasehold_reaper::control::{ControlChannel, Report, moment_from_nanos};
 use leasehold_reaper::{ReaperArgs, SignalMargins};
 use rustix::process::{Pid, Signal};

@@ -8,11 +8,12 @@ use std::task::Poll;
 use std::time::Duration;
 
 use leasehold_client::Client;
+use leasehold_os as os;
 use rustix::process::{Signal, getpid};
 use tokio::signal::unix::{self, SignalKind};
 
 use crate::exit::{Exit, Failure};
-use crate::{broken_pipe, os, output_queue};
+use crate::{broken_pipe, output_queue};
 
 /// How long to wait for pending cancellations and releases before exiting.
 pub const CLEANUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -265,7 +265,7 @@ impl Settings {
         }
         warnings.extend(tokens_without_tls_warning(&node).filter(|_| security.is_none()));
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
-        let host_names = [encryption.host_names(own_addresses), vec![leasehold_cli_support::os::hostname()]].concat();
+        let host_names = [encryption.host_names(own_addresses), vec![leasehold_os::hostname()]].concat();
         let log_format = args.log_format.or(file.log_format).unwrap_or_default();
         let redis = file.redis.resolve(&mut warnings)?;
         let http_origins = parse_origins(&args.http_origins.or(file.http_origins).unwrap_or_default())?;

@@ -352,7 +352,7 @@ fn passwords_differing_only_in_quotes_stay_literal_across_namespaces() {
 
 #[test]
 fn hostname_node_id_works_from_flag_and_file() {
-    let hostname = leasehold_cli_support::os::hostname();
+    let hostname = leasehold_os::hostname();
     let expected = NodeIdSetting::Hostname.resolve(&hostname);
     let rest = "data-dir = '/data'\npeers = '1=127.0.0.1:1,2=127.0.0.1:2'\n";
     let by_file = Settings::merge(parse_flags(&[]), parse_toml(&format!("node-id = 'hostname'\n{rest}")).unwrap());
@@ -390,10 +390,7 @@ fn host_names_are_the_own_and_advertised_names() {
     ];
     let text = "advertise = 'public:3'\ntls-names = 'balancer'\n[redis]\nadvertise = 'redis:4'";
     let names = Settings::from_text(parse_flags(&flags), text).unwrap().frontend.host_names;
-    assert_eq!(
-        names,
-        ["balancer", "own", "public", "localhost", "redis", leasehold_cli_support::os::hostname().as_str()]
-    );
+    assert_eq!(names, ["balancer", "own", "public", "localhost", "redis", leasehold_os::hostname().as_str()]);
 }
 
 #[test]

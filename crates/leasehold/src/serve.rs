@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use anyhow::Context;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::os;
 use leasehold_cli_support::signals::Signals;
 use leasehold_cli_support::{output, output_queue};
 use leasehold_consensus::{Node, StartError, StopReason, belongs_to_cluster, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, RedisListeners};
+use leasehold_os as os;
 use leasehold_platform::net::Listener;
 use leasehold_platform::tls::Protocol;
 use leasehold_platform::{descriptors, names};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::os::NOTIFY_SOCKET_VARIABLE;
-use leasehold_cli_support::systemd::{Notifier, watchdog_timeout};
 use leasehold_consensus::{Node, Readiness};
+use leasehold_os::NOTIFY_SOCKET_VARIABLE;
+use leasehold_os::systemd::{Notifier, watchdog_timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 

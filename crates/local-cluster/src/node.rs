@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use leasehold_cli_support::os;
+use leasehold_os as os;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::net::TcpSocket;
 

@@ -17,8 +17,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_cli_support::connection::ConnectionSettings;
-use leasehold_cli_support::os;
 use leasehold_client::clock::{Clock, Moment, TimeSource};
+use leasehold_os as os;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::{Pid, Signal};
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};

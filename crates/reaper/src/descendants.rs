@@ -10,7 +10,7 @@ use std::collections::HashSet;
 use std::io;
 use std::time::Duration;
 
-use leasehold_cli_support::os::{self, Process, ProcessEntry};
+use leasehold_os::{self as os, Process, ProcessEntry};
 use rustix::io::Errno;
 use rustix::process::{
     Pid, Signal, WaitOptions, WaitStatus, getpid, kill_process_group, test_kill_process_group, wait,

@@ -4,7 +4,7 @@ use std::io;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
-use leasehold_cli_support::os::{self, Process};
+use leasehold_os::{self as os, Process};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitStatus, getpgid, kill_process, kill_process_group};
 use rustix::termios::tcgetpgrp;

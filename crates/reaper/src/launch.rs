@@ -11,7 +11,7 @@ use std::process::{Command, ExitCode};
 use std::{env, io};
 
 use leasehold_cli_support::exit::Exit;
-use leasehold_cli_support::os;
+use leasehold_os as os;
 use rustix::process::{Pid, Signal, getpgrp, getppid};
 use rustix::termios::tcgetpgrp;
 

@@ -15,10 +15,10 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use leasehold_cli_support::exit::{Exit, Failure, report_result};
-use leasehold_cli_support::os;
 use leasehold_cli_support::output::print_notice;
 use leasehold_cli_support::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
+use leasehold_os as os;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NamedSignal};
 use rustix::process::{Pid, Signal, getppid};
 use rustix::stdio::{dup2_stdin, dup2_stdout};

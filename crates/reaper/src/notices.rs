@@ -2,8 +2,8 @@
 
 use std::io;
 
-use leasehold_cli_support::os::Process;
 use leasehold_cli_support::output::{print_notice, sanitize};
+use leasehold_os::Process;
 use rustix::process::{Pid, test_kill_process};
 
 const REPORTED_PROCESSES_MAX: usize = 5;

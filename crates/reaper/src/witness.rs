@@ -15,7 +15,7 @@
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
-use leasehold_cli_support::os::{self, SignalMask};
+use leasehold_os::{self as os, SignalMask};
 use rustix::process::Pid;
 
 use crate::with_signals_blocked;

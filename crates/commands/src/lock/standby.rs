@@ -10,10 +10,11 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold_cli_support::broken_pipe;
 use leasehold_cli_support::signals::Signals;
-use leasehold_cli_support::systemd::{Notifier, watchdog_timeout};
-use leasehold_cli_support::{broken_pipe, os};
 use leasehold_client::clock::{Clock, Moment};
+use leasehold_os as os;
+use leasehold_os::systemd::{Notifier, watchdog_timeout};
 use leasehold_reaper::foreground::controlling_terminal;
 use rustix::process::Signal;
 use rustix::time::{ClockId, clock_gettime};

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use leasehold_cli_support::connection::ConnectionSettings;
 use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::os;
 use leasehold_cli_support::output::{format_duration, print_notice, sanitize};
 use leasehold_cli_support::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
+use leasehold_os as os;
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report, StopRequest};
 use leasehold_reaper::descendants::Descendants;
 use leasehold_reaper::{ReaperArgs, SignalMargins, detach_stdio};

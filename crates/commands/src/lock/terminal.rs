@@ -8,7 +8,7 @@
 use std::fs::File;
 use std::io::IsTerminal;
 
-use leasehold_cli_support::os::parent_of;
+use leasehold_os::parent_of;
 use leasehold_reaper::foreground::{controlling_terminal, make_foreground};
 use rustix::process::{Pid, Signal, getpgid, getpgrp, getpid, getppid, getsid, kill_current_process_group};
 use rustix::termios::{Termios, tcgetattr, tcgetpgrp, tcsetpgrp};

@@ -30,7 +30,7 @@ impl MemberSettings {
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
         let (node_id, peers) = (args.node_id.or(file.node_id), args.peers.take().or(file.peers.take()));
-        let hostname = leasehold_cli_support::os::hostname();
+        let hostname = leasehold_os::hostname();
         let id_source_hostname = (node_id == Some(NodeIdSetting::Hostname)).then_some(&hostname);
         let node_id = node_id.map(|id| id.resolve(&hostname)).transpose();
         let node_id = node_id.map_err(|problem| ConfigError::new("node-id", problem))?;

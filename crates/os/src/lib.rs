@@ -1,4 +1,4 @@
-//! The process facilities that differ between Linux and other systems. Both modules provide the same items.
+//! Processes, signals and systemd. Where Linux and other systems differ, `linux` and `posix` provide the same items.
 //!
 //! The feature `posix-fallbacks` selects the fallbacks on Linux too, so that the tests can run them. It also
 //! switches `signals` and the log's `file_system` module. It does not affect the client's clock, or
@@ -15,10 +15,10 @@ mod signals;
 #[cfg_attr(all(target_os = "linux", not(feature = "posix-fallbacks")), path = "linux/mod.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "posix-fallbacks"), path = "posix/mod.rs")]
 mod system;
+pub mod systemd;
 
 pub use pipe_transfer::{offer_pipes, receive_pipes};
-pub use signals::CAN_SHARE_PORTS;
-pub(crate) use signals::{NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
+pub use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 use system::abstract_address;
 pub use system::{
     Process, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,

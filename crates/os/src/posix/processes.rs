@@ -6,7 +6,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 
-use crate::os::{ProcessEntry, SignalMask};
+use crate::{ProcessEntry, SignalMask};
 
 /// A process, identified only by its pid. Use it immediately, before the pid can be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open, pidfd_send_signal};
 
 use super::can_adopt_orphans;
-use crate::os::{ProcessEntry, SignalMask};
+use crate::{ProcessEntry, SignalMask};
 
 /// The most walks of a tree in one listing. A job that keeps forking could otherwise prolong it for ever.
 const WALKS_MAX: usize = 3;

@@ -12,7 +12,7 @@ use rustix::net::sockopt::set_socket_passcred;
 use rustix::process::{Pid, geteuid, getpid};
 
 use super::{abstract_address, fd_passing, parent_of};
-use crate::os::notify_socket_address;
+use crate::notify_socket_address;
 
 /// The maximum message size that systemd reads.
 const MESSAGE_BYTES_MAX: usize = 4_096;

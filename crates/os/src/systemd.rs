@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use crate::os::notify_socket_address;
+use crate::notify_socket_address;
 
 /// The connection to the service manager that has started this process.
 #[derive(Debug)]
