@@ -1,4 +1,4 @@
-//! Processes, signals and systemd. Where Linux and other systems differ, `linux` and `posix` provide the same items.
+//! Processes, signals, memory and systemd. Where systems differ, `linux` and `posix` provide the same items.
 //!
 //! The feature `posix-fallbacks` selects the fallbacks on Linux too, so that the tests can run them. It also
 //! switches `signals` and the log's `file_system` module. It does not affect the client's clock, or
@@ -10,6 +10,7 @@ use std::os::unix::net::SocketAddr;
 
 use rustix::process::{Pid, Signal};
 
+pub mod memory;
 mod pipe_transfer;
 mod signals;
 #[cfg_attr(all(target_os = "linux", not(feature = "posix-fallbacks")), path = "linux/mod.rs")]

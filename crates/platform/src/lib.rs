@@ -6,13 +6,10 @@
 
 #[cfg(unix)]
 pub mod descriptors;
-pub mod memory;
 pub mod names;
 pub mod net;
 pub mod random;
 pub mod settings;
 pub mod simulation;
-#[doc(hidden)]
-pub mod stop_queue;
 pub mod tls;
 pub mod token;

@@ -1,10 +1,12 @@
 //! Leasehold's protobuf messages, generated from `proto/` by `src/bin/generate`.
 //!
 //! Clients use [`v1`], and Dapr clients use [`dapr`]. The only hand-written logic is [`codec`], which encodes and
-//! decodes the messages.
+//! decodes the messages, and `stop_queue`, the names that `cluster can-stop` and the nodes agree on.
 
 /// Encodes and decodes client API messages.
 pub mod codec;
+#[doc(hidden)]
+pub mod stop_queue;
 
 /// The client API, package `leasehold.v1`.
 #[allow(missing_docs, unreachable_pub, clippy::all)]

@@ -2,7 +2,7 @@
 
 use leasehold_client::clock::Moment;
 use leasehold_client::{ClientOptions, NodeStatus, StatusResponse};
-use leasehold_platform::stop_queue::EntryKind;
+use leasehold_proto::stop_queue::EntryKind;
 
 use super::quorum::{self, Quorum};
 use super::stop_queue::{QueueError, RESERVATION_TTL, StopQueue, StoppingNodes};

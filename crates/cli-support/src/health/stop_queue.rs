@@ -10,7 +10,7 @@
 use std::time::Duration;
 
 use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, LockMode, LockSpec, Renewed, Wait};
-use leasehold_platform::stop_queue::{EntryKind, LOCK_NAME, NAMESPACE, owner, parse_owner};
+use leasehold_proto::stop_queue::{EntryKind, LOCK_NAME, NAMESPACE, owner, parse_owner};
 use tokio::time::timeout;
 
 /// How long a node counts as stopping after its command has exited.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use leasehold_platform::stop_queue::{self, EntryKind};
+use leasehold_proto::stop_queue::{self, EntryKind};
 use leasehold_state_machine::StateMachine;
 
 use crate::cluster::changes::{MembershipChanger, is_joint, removal_change};

@@ -12,7 +12,8 @@ mod request;
 use std::time::Duration;
 
 use leasehold_consensus::clock::time_until;
-use leasehold_platform::{random, stop_queue};
+use leasehold_platform::random;
+use leasehold_proto::stop_queue;
 use leasehold_state_machine::{
     Acquire, GrantOutcome, HolderSummary, LeaseId, Ownership, RequestId, RequestView, Role, StateMachine, Wait,
 };

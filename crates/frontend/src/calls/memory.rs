@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use leasehold_consensus::{Node, runtime};
-use leasehold_platform::{memory, simulation};
+use leasehold_os::memory;
+use leasehold_platform::simulation;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 

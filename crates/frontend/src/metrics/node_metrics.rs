@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use leasehold_consensus::{Node, NodeMetrics, build_id};
-use leasehold_platform::memory;
+use leasehold_os::memory;
 use leasehold_platform::net::TlsPolicy;
 use leasehold_state_machine::{OwningSide, WAIT_BUCKETS_MS};
 
