@@ -12,9 +12,8 @@ use std::path::Path;
 use futures_util::future::BoxFuture;
 use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_cli_support::output::print_notice;
-use leasehold_cli_support::secret::TemporarySecret;
 use leasehold_cli_support::signals::{self, Signals};
-use leasehold_local_cluster::{LocalCluster, LocalClusterOptions};
+use leasehold_local_cluster::{LocalCluster, LocalClusterOptions, TemporarySecret};
 use leasehold_platform::net::Dialer;
 
 mod compare;

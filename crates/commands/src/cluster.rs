@@ -14,7 +14,6 @@ use std::collections::BTreeMap;
 
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::{failure_tolerance_text, reported_problem};
 use leasehold_cli_support::output;
 use leasehold_client::{NodeStatus, StatusResponse, cluster_status, cluster_status_with_redis_rejections};
 use leasehold_json::{StatusJson, non_empty, role_name};
@@ -24,6 +23,7 @@ use self::closed_namespaces::ClosedNamespace;
 use self::encryption::{encryption_summary, secrets_summary};
 use self::placement::{leader_priorities_summary, round_trips_summary};
 use super::{diagnose, print_result};
+use crate::health::{failure_tolerance_text, reported_problem};
 
 #[derive(Debug, clap::Args)]
 pub struct StatusArgs {

@@ -29,6 +29,7 @@ pub mod demo;
 mod elect;
 mod force_release;
 mod get;
+pub mod health;
 mod history;
 mod last_renewal;
 mod limits;

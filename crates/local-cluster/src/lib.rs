@@ -12,6 +12,7 @@ mod faults;
 mod files;
 mod node;
 mod process;
+mod temporary_secret;
 mod variables;
 mod verbs;
 
@@ -21,5 +22,6 @@ pub use self::faults::follower::FaultFollower;
 pub use self::faults::relay::{Chunk, relay};
 pub use self::faults::{DiskFault, Fault, Faults};
 pub use self::node::{LocalNode, NodeAddresses, bind_five_digit_port, leasehold_variables};
+pub use self::temporary_secret::TemporarySecret;
 pub use self::variables::{LocalSecret, client_variables};
 pub use self::verbs::Verb;

@@ -4,9 +4,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::secret::TemporarySecret;
 use leasehold_client::ClientOptions;
-use leasehold_local_cluster::{LocalCluster, NodeAddresses};
+use leasehold_local_cluster::{LocalCluster, NodeAddresses, TemporarySecret};
 use leasehold_platform::net::Dialer;
 
 use super::leasehold_apis::DAPR_STORE;

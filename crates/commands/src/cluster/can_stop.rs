@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
 use leasehold_cli_support::output::{self, Format};
 use leasehold_client::clock::Clock;
 use serde::Serialize;
 
 use super::health::{POLL_INTERVAL, explain_outage};
+use crate::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
 
 pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it, or the other nodes do \
      not respond at their addresses in --endpoints; 69 if the cluster is unreachable or has no quorum, or if other \

@@ -5,13 +5,13 @@ use std::time::Duration;
 use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
 use leasehold_cli_support::connectivity;
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::{CheckError, EndpointCheck, HealthReport, fetch_status};
 use leasehold_cli_support::output::{self, Format};
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
 
 use super::closed_namespaces::ClosedNamespace;
 use super::down_nodes;
+use crate::health::{CheckError, EndpointCheck, HealthReport, fetch_status};
 
 pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, and after the stated number of failures; \
      75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, a link is \

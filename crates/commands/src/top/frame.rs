@@ -185,11 +185,11 @@ fn section_lines(section: &Section, width: usize) -> Vec<Line> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_cli_support::health::HealthReport;
     use leasehold_client::{LatencyResponse, NodeLatency, StatusResponse};
 
     use super::super::latency::Diagnosis;
     use super::*;
+    use crate::health::HealthReport;
 
     /// One lock is stuck, and `count` others are far busier.
     fn snapshot(count: u64, reason: &str) -> Snapshot {

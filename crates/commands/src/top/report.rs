@@ -1,7 +1,6 @@
 //! Prints one snapshot in full, as tables or JSON.
 
 use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::HealthReport;
 use leasehold_cli_support::output::{self, Format, format_age_ms, print_notice, print_output};
 use leasehold_client::{ClientOptions, TopEntry, TopResponse};
 use leasehold_json::TopJson;
@@ -9,6 +8,7 @@ use serde::Serialize;
 
 use super::latency::{Diagnosis, NODE_HEADER};
 use super::snapshot::{Snapshot, missing_nodes_text};
+use crate::health::HealthReport;
 use crate::{diagnose, print_result};
 
 #[derive(Serialize)]

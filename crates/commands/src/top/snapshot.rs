@@ -1,12 +1,12 @@
 //! Fetches everything that `top` shows at one time.
 
 use leasehold_cli_support::exit::Exit;
-use leasehold_cli_support::health::{HealthReport, fetch_status, reported_problem};
 use leasehold_cli_support::output::sanitize;
 use leasehold_client::{ClientOptions, Error, StatusResponse, TopResponse};
 
 use super::latency::Diagnosis;
 use crate::cluster::closed_namespaces::ClosedNamespace;
+use crate::health::{HealthReport, fetch_status, reported_problem};
 
 pub(super) struct Snapshot {
     /// `None` if no node has returned the status.

@@ -5,6 +5,7 @@ mod quorum;
 mod stop_check;
 mod stop_queue;
 
+use leasehold_cli_support::exit::Exit;
 use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
 use serde::Serialize;
 
@@ -13,7 +14,6 @@ use self::quorum::Quorum;
 pub use self::quorum::reported_problem;
 pub use self::stop_check::{StopCheck, Verdict};
 pub use self::stop_queue::RESERVATION_TTL;
-use crate::exit::Exit;
 
 /// `EX_TEMPFAIL`: the check failed, but may succeed later.
 pub const EXIT_TEMPFAIL: Exit = Exit::Custom(75);

@@ -2,11 +2,10 @@
 
 use std::io::{self, Write as _};
 
+use leasehold_cli_support::exit::Failure;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::tls::{ClientTls, ClusterSecret};
 use tempfile::NamedTempFile;
-
-use crate::exit::Failure;
 
 /// A newly generated secret, stored in a temporary file that is removed on drop.
 #[derive(Debug)]
