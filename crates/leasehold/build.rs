@@ -6,11 +6,12 @@ use std::{env, fs, io};
 
 /// The source paths that are hashed into the build id. A change to any of them rebuilds this crate anyway, so the build
 /// id causes no extra rebuilds.
-const SOURCE_PATHS: [&str; 16] = [
+const SOURCE_PATHS: [&str; 17] = [
     "../../Cargo.lock",
     "../chaos/src",
-    "../cli-support/src",
+    "../command-io/src",
     "../commands/src",
+    "../connection/src",
     "../consensus/src",
     "../frontend/src",
     "../json/src",

@@ -10,9 +10,9 @@
 use std::path::Path;
 
 use futures_util::future::BoxFuture;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::print_notice;
-use leasehold_cli_support::signals::{self, Signals};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::print_notice;
+use leasehold_command_io::signals::{self, Signals};
 use leasehold_local_cluster::{LocalCluster, LocalClusterOptions, TemporarySecret};
 use leasehold_platform::net::Dialer;
 
@@ -94,7 +94,7 @@ async fn run_workload(
         leader_pid = nodes.node(leader).pid();
     }
     options.validate()?;
-    leasehold_cli_support::user_file::check("--svg", load_args.svg.as_deref())?;
+    leasehold_command_io::user_file::check("--svg", load_args.svg.as_deref())?;
     let addresses = connection::target_addresses(&options, load_args.target).await?;
     let plan = RunPlan {
         ttl: load_args.ttl(&workload),

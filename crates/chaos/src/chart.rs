@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::output::{escape_xml, sanitize};
+use leasehold_command_io::output::{escape_xml, sanitize};
 
 use super::timeline::Hold;
 use super::verdict::{Outcome, seconds};

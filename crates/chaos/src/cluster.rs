@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::sync::PoisonError;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use leasehold_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, LocalSecret, NodeAddresses, is_formed};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt as _, BufReader};

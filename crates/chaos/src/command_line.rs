@@ -1,6 +1,6 @@
 //! Derives the commands that a report suggests from the one that was run.
 
-use leasehold_cli_support::output::{program_command, shell_quote};
+use leasehold_command_io::output::{program_command, shell_quote};
 
 /// The arguments of `leasehold chaos`.
 pub(super) struct CommandLine(Vec<String>);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::output::sanitize;
+use leasehold_command_io::output::sanitize;
 use serde::Deserialize;
 
 use super::processes::Requester;

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use leasehold_cli_support::output::sanitize;
+use leasehold_command_io::output::sanitize;
 
 /// Each group needs this much [evidence](Group::evidence) for the run to pass.
 pub(super) const TAKEOVERS_MIN: u64 = 3;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::output::escape_xml;
+use leasehold_command_io::output::escape_xml;
 
 use super::chart::{Lane, TimeAxis, page_head, pre, table, timed};
 use super::close_up::{self, CloseUp};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use leasehold_local_cluster::{Fault as ClusterFault, Faults, LocalCluster};
 use leasehold_platform::net::Dialer;
 use rustix::process::Signal;

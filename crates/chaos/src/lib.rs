@@ -35,12 +35,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, try_join_all};
-use leasehold_cli_support::args::{OutputArgs, parse_nonzero_duration};
-use leasehold_cli_support::exit::{self, Exit, Failure};
-use leasehold_cli_support::output::is_plain_in_shell;
-use leasehold_cli_support::output::{Format, format_duration_ms, print_notice};
-use leasehold_cli_support::signals::{self, Signals};
-use leasehold_cli_support::user_file::{self, Access, StagedFile};
+use leasehold_command_io::args::{OutputArgs, parse_nonzero_duration};
+use leasehold_command_io::exit::{self, Exit, Failure};
+use leasehold_command_io::output::is_plain_in_shell;
+use leasehold_command_io::output::{Format, format_duration_ms, print_notice};
+use leasehold_command_io::signals::{self, Signals};
+use leasehold_command_io::user_file::{self, Access, StagedFile};
 use leasehold_local_cluster::{LocalCluster, LocalSecret, NODES_MAX};
 use leasehold_os as os;
 use leasehold_platform::descriptors;

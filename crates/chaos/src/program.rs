@@ -9,9 +9,9 @@ use std::path::Path;
 use std::pin::pin;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::sanitize;
-use leasehold_cli_support::signals;
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::sanitize;
+use leasehold_command_io::signals;
 use leasehold_local_cluster::{LocalSecret, NodeAddresses, client_variables, leasehold_variables};
 use leasehold_os as os;
 use leasehold_reaper::control::{ControlChannel, Report, moment_from_nanos};

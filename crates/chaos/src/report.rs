@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::{print_compact_table, print_json, print_output, shell_quote, to_millis};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{print_compact_table, print_json, print_output, shell_quote, to_millis};
 use serde_json::json;
 
 use super::close_up;

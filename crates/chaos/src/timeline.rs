@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use leasehold_cli_support::output::{print_notice, sanitize};
 use leasehold_client::clock::{Clock, Moment};
+use leasehold_command_io::output::{print_notice, sanitize};
 use tokio::sync::watch;
 
 use super::groups::{Group, GroupId, Groups};

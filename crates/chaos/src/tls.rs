@@ -6,7 +6,7 @@
 use std::io;
 use std::path::Path;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use leasehold_local_cluster::LocalSecret;
 use leasehold_platform::net::{ByteStream, Dialer, PlaintextMode, Socket, TlsPolicy};
 use leasehold_platform::tls::{ClientTls, NodeTls, Protocol};

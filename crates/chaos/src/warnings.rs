@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Exit;
-use leasehold_cli_support::output::{format_duration, sanitize};
+use leasehold_command_io::exit::Exit;
+use leasehold_command_io::output::{format_duration, sanitize};
 
 use super::timeline::{AFTEREFFECTS, CopyRecord, Hold, Stall, Target};
 use super::verdict::{Outcome, Run, count, describe_cycle, seconds};

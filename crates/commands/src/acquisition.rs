@@ -1,8 +1,8 @@
 //! Prints the result of an acquire or a convert.
 
-use leasehold_cli_support::exit::{Exit, Failure, format_deadlock};
-use leasehold_cli_support::output::{self, Format, print_notice};
 use leasehold_client::{Acquired, Acquisition, Deadlock, GrantInfo};
+use leasehold_command_io::exit::{Exit, Failure, format_deadlock};
+use leasehold_command_io::output::{self, Format, print_notice};
 use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson};
 use serde::Serialize;
 

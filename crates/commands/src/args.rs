@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli_support::args::{parse_duration, parse_nonzero_duration};
 use leasehold_client::{LockMode, LockSpec, SessionId, TTL_DEFAULT, Wait};
+use leasehold_command_io::args::{parse_duration, parse_nonzero_duration};
 use leasehold_platform::settings;
 
 /// How long to wait for a lock.

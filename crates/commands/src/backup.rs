@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use leasehold_cli_support::args::ConnectionArgs;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::user_file::{self, Access};
-use leasehold_cli_support::{output, private_file};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::user_file::{self, Access};
+use leasehold_command_io::{output, private_file};
+use leasehold_connection::args::ConnectionArgs;
 use leasehold_platform::settings::display_path;
 
 use super::{BackupReader, diagnose};

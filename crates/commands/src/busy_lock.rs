@@ -3,8 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_cli_support::output::{format_duration, format_duration_ms, sanitize};
 use leasehold_client::{BusyInfo, Client, Holder, LockInfo, LockInfoExt, LockSpec, Mode, Reservation};
+use leasehold_command_io::output::{format_duration, format_duration_ms, sanitize};
 
 /// The holders, reservation, lock delay and queue of a busy lock.
 #[derive(Debug)]

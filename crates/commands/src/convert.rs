@@ -1,11 +1,12 @@
 //! `leasehold convert`: converts a held lock between shared and exclusive mode.
 
-use leasehold_cli_support::args::{ClientArgs, OutputArgs};
-use leasehold_cli_support::connectivity;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{print_notice, sanitize};
-use leasehold_cli_support::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
 use leasehold_client::{Client, Convert, Error, LockSpec, Token};
+use leasehold_command_io::args::OutputArgs;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{print_notice, sanitize};
+use leasehold_command_io::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
+use leasehold_connection::args::ClientArgs;
+use leasehold_connection::connectivity;
 use leasehold_proto::v1::LossReason;
 
 use super::acquisition;

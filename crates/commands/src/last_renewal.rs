@@ -2,8 +2,8 @@
 
 use std::cmp::Reverse;
 
-use leasehold_cli_support::output::{format_age_ms, sanitize};
 use leasehold_client::Holder;
+use leasehold_command_io::output::{format_age_ms, sanitize};
 
 const HOLDERS_MAX: usize = 10;
 

@@ -4,11 +4,13 @@
 use std::path::Path;
 
 use futures_util::future::LocalBoxFuture;
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{print_result, to_millis};
-use leasehold_cli_support::{broken_pipe, connectivity, signals};
 use leasehold_client::{ClientOptions, Error, LossReason};
+use leasehold_command_io::args::OutputArgs;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{print_result, to_millis};
+use leasehold_command_io::{broken_pipe, signals};
+use leasehold_connection::args::ConnectionArgs;
+use leasehold_connection::connectivity;
 use leasehold_json::reason_name;
 
 pub use crate::redis::REDIS_DATABASE_MAX;

@@ -1,7 +1,7 @@
 //! Formats locks as JSON and as text, consistently across all subcommands.
 
-use leasehold_cli_support::output::{format_duration_ms, sanitize};
 use leasehold_client::{GrantInfo, LockMode, Loss, LossInfo, LossReason, Mode};
+use leasehold_command_io::output::{format_duration_ms, sanitize};
 use leasehold_json::{GrantJson, ModeJson, mode_name};
 
 pub(super) fn grant_json(grant: &GrantInfo) -> GrantJson<'_> {

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_duration};
-use leasehold_cli_support::connectivity;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format, StreamingTable, format_age_ms, format_duration_ms, print_notice};
 use leasehold_client::{Client, LockInfo, Reservation};
+use leasehold_command_io::args::{OutputArgs, parse_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format, StreamingTable, format_age_ms, format_duration_ms, print_notice};
+use leasehold_connection::args::ClientArgs;
+use leasehold_connection::connectivity;
 use leasehold_json::LockJson;
 
 use super::lock_format::mode_text;

@@ -1,7 +1,7 @@
 //! Shows the opaque labels that `/metrics` has in place of names, so that an alert can be traced to its lock.
 
-use leasehold_cli_support::output::{self, print_output};
 use leasehold_client::MetricsLabel;
+use leasehold_command_io::output::{self, print_output};
 use serde::Serialize;
 
 /// The JSON output of a command, followed by the labels.

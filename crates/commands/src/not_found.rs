@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_cli_support::output::sanitize;
 use leasehold_client::{Client, LockInfo};
+use leasehold_command_io::output::sanitize;
 
 /// Bounds the search if many locks share the prefix.
 const PAGES_MAX: usize = 3;

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::args::{ClientArgs, OutputArgs};
-use leasehold_cli_support::connectivity;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format, format_value, print_notice, sanitize};
 use leasehold_client::Leader;
+use leasehold_command_io::args::OutputArgs;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format, format_value, print_notice, sanitize};
+use leasehold_connection::args::ClientArgs;
+use leasehold_connection::connectivity;
 use leasehold_json::ValueJson;
 use serde::Serialize;
 

@@ -1,8 +1,8 @@
 //! `leasehold rate-limit`: limits how fast a principal can acquire locks.
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, print_notice, print_output};
 use leasehold_client::{RateLimit, Setting, SettingChange, SettingKind, change_setting, settings};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, print_notice, print_output};
 use serde::Serialize;
 use serde_json::json;
 

@@ -1,9 +1,9 @@
 //! `leasehold redis`: maps Redis databases to namespaces, and moves locks from and to a Redis.
 
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output;
 use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output;
 use leasehold_redis_copy::{self as copy, CopyArgs, FinishArgs, MoveArgs, MoveCommand, OpenArgs, Side};
 use serde::Serialize;
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
-use leasehold_cli_support::connectivity;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output;
 use leasehold_client::{Client, LeaseId, Renewed};
+use leasehold_command_io::args::{OutputArgs, parse_nonzero_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output;
+use leasehold_connection::args::ClientArgs;
+use leasehold_connection::connectivity;
 use serde::Serialize;
 
 use super::lock_format::loss_text;

@@ -3,8 +3,8 @@
 use std::io::Read as _;
 use std::path::PathBuf;
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::{output, private_file};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::{output, private_file};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{ClusterSecret, ca_certificates_pem, parse_secrets};
 

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
-use leasehold_cli_support::connectivity;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format, format_duration_ms, print_notice};
 use leasehold_client::{Error, GrantInfo, LeaseId, Renewed, SessionId, SessionInfo, TTL_DEFAULT};
+use leasehold_command_io::args::{OutputArgs, parse_nonzero_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format, format_duration_ms, print_notice};
+use leasehold_connection::args::ClientArgs;
+use leasehold_connection::connectivity;
 use leasehold_json::{CloseSessionJson, SessionJson, reason_name};
 use serde::Serialize;
 

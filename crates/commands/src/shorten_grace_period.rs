@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, format_duration_ms};
 use leasehold_client::clock::Clock;
+use leasehold_command_io::args::{OutputArgs, parse_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, format_duration_ms};
+use leasehold_connection::args::ConnectionArgs;
 use serde::Serialize;
 
 use super::cluster::health::POLL_INTERVAL;

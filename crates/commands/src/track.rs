@@ -4,10 +4,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_cli_support::args::{ClientArgs, OutputArgs, parse_nonzero_duration};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, print_notice, print_output};
 use leasehold_client::{Setting, SettingChange, SettingKind, TrackedPattern, change_setting};
+use leasehold_command_io::args::{OutputArgs, parse_nonzero_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, print_notice, print_output};
+use leasehold_connection::args::ClientArgs;
 use leasehold_json::TrackedPatternJson;
 use serde_json::json;
 

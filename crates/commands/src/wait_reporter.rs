@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::broken_pipe;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{print_notice, sanitize};
 use leasehold_client::{Client, LockInfo, LockInfoExt, LockMode, LockSpec};
+use leasehold_command_io::broken_pipe;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{print_notice, sanitize};
 use leasehold_platform::settings;
 
 use super::busy_lock::BusyLock;

@@ -1,7 +1,7 @@
 //! The hidden subcommand behind `deploy/local/cluster.sh`.
 
 use clap::{Command, Subcommand};
-use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_local_cluster::Verb;
 
 pub(crate) const ABOUT: &str = "A Leasehold cluster of real processes on this machine, for experiments and faults";

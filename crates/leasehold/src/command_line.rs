@@ -12,8 +12,8 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Id};
-use leasehold_cli_support::args::parse_duration;
-use leasehold_cli_support::exit::{self, Failure};
+use leasehold_command_io::args::parse_duration;
+use leasehold_command_io::exit::{self, Failure};
 use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUFFIX};
 
 use crate::cli::{Cli, CliCommand, command_with_sections};

@@ -1,6 +1,6 @@
 //! Tests for parsing flags and their environment variables.
 
-use leasehold_cli_support::args::ClientArgs;
+use leasehold_connection::args::ClientArgs;
 
 use super::*;
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::Path;
 
-use leasehold_cli_support::private_file::{SHARED_BITS, restrict_to_owner};
+use leasehold_command_io::private_file::{SHARED_BITS, restrict_to_owner};
 use rustix::fs::Mode;
 use rustix::process::umask;
 

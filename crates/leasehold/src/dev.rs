@@ -4,9 +4,9 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output;
-use leasehold_cli_support::signals::Signals;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output;
+use leasehold_command_io::signals::Signals;
 use leasehold_consensus::Readiness;
 use leasehold_frontend::{DaprListeners, DaprStore, RedisListeners};
 use leasehold_local_cluster::DEMO_STORE_NAME;

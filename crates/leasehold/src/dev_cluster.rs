@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use clap::ValueEnum as _;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{print_notice, print_output, print_table, program_command};
-use leasehold_cli_support::signals::Signals;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{print_notice, print_output, print_table, program_command};
+use leasehold_command_io::signals::Signals;
 use leasehold_local_cluster::{LocalCluster, LocalClusterOptions, LocalNode, Ports, client_variables};
 use leasehold_platform::net::Dialer;
 use leasehold_platform::settings::Secret;

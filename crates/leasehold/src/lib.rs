@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::process::ExitCode;
 
-use leasehold_cli_support::exit::{self, Exit, Failure};
-use leasehold_cli_support::{output, output_queue};
+use leasehold_command_io::exit::{self, Exit, Failure};
+use leasehold_command_io::{output, output_queue};
 use leasehold_platform::settings;
 use tokio::runtime::Runtime;
 

@@ -6,7 +6,7 @@
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
 
-use leasehold_cli_support::output_queue::{self, LineKind};
+use leasehold_command_io::output_queue::{self, LineKind};
 use leasehold_consensus::AUDIT_TARGET;
 use leasehold_platform::settings;
 use serde::Deserialize;

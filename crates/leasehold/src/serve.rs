@@ -6,9 +6,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use anyhow::Context;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::signals::Signals;
-use leasehold_cli_support::{output, output_queue};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::signals::Signals;
+use leasehold_command_io::{output, output_queue};
 use leasehold_consensus::{Node, StartError, StopReason, belongs_to_cluster, runtime};
 use leasehold_frontend::{DaprAddresses, DaprListeners, Frontend, FrontendError, ListenError, RedisListeners};
 use leasehold_os as os;

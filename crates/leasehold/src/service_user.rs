@@ -4,7 +4,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use rustix::process::geteuid;
 
 /// The `User`, `StateDirectory` and config file of deploy/systemd/leasehold.service.

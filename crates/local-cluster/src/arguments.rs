@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::args::parse_duration;
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::print_notice;
+use leasehold_command_io::args::parse_duration;
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::print_notice;
 
 use crate::dir::ClusterDir;
 use crate::faults::{DiskFault, Fault};

@@ -6,8 +6,8 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
+use leasehold_command_io::exit::Failure;
 use leasehold_platform::net::Dialer;
 use tempfile::TempDir;
 

@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_command_io::exit::{Exit, Failure};
 
 /// Returns the failure of a verb that was understood, but could not be carried out.
 pub(crate) fn failure(message: impl Into<String>) -> Failure {

@@ -2,7 +2,7 @@
 
 use std::io::{self, Write as _};
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::tls::{ClientTls, ClusterSecret};
 use tempfile::NamedTempFile;

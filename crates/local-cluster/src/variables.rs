@@ -5,7 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use leasehold_platform::settings::display_path;
 use leasehold_platform::tls::{ClusterSecret, ca_certificates_pem, read_secrets};
 

@@ -1,8 +1,8 @@
 //! The verbs of `deploy/local/cluster.sh`. Each checks all its arguments before it changes anything.
 
 use clap::{Args, Subcommand};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{print_notice, print_output, shell_quote};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{print_notice, print_output, shell_quote};
 
 use crate::arguments::{self, node_groups, nodes, split_amount};
 use crate::dir::ClusterDir;

@@ -10,7 +10,7 @@ use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::{env, io};
 
-use leasehold_cli_support::exit::Exit;
+use leasehold_command_io::exit::Exit;
 use leasehold_os as os;
 use rustix::process::{Pid, Signal, getpgrp, getppid};
 use rustix::termios::tcgetpgrp;

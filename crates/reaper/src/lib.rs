@@ -14,10 +14,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use leasehold_cli_support::exit::{Exit, Failure, report_result};
-use leasehold_cli_support::output::print_notice;
-use leasehold_cli_support::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
+use leasehold_command_io::exit::{Exit, Failure, report_result};
+use leasehold_command_io::output::print_notice;
+use leasehold_command_io::signals::Signals;
 use leasehold_os as os;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal as NamedSignal};
 use rustix::process::{Pid, Signal, getppid};

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use leasehold_cli_support::output::{print_notice, sanitize};
+use leasehold_command_io::output::{print_notice, sanitize};
 use leasehold_os::Process;
 use rustix::process::{Pid, test_kill_process};
 

@@ -5,10 +5,10 @@ use std::convert::Infallible;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use leasehold_cli_support::connection::ConnectionSettings;
-use leasehold_cli_support::output::print_notice;
-use leasehold_cli_support::signals::exit_code;
 use leasehold_client::{Client, ClientOptions, Error, Token};
+use leasehold_command_io::output::print_notice;
+use leasehold_command_io::signals::exit_code;
+use leasehold_connection::settings::ConnectionSettings;
 use rustix::process::Signal;
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);

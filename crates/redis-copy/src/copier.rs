@@ -1,9 +1,9 @@
 //! Connects to both sides, compares them, and copies the locks.
 
-use leasehold_cli_support::connectivity::diagnose_error;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{print_notice, sanitize};
 use leasehold_client::clock::Clock;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{print_notice, sanitize};
+use leasehold_connection::connectivity::diagnose_error;
 use leasehold_redis::COPY_CLIENT_NAME;
 
 use super::args::CopyArgs;

@@ -30,8 +30,8 @@ mod url;
 mod write;
 
 use futures_util::future::LocalBoxFuture;
-use leasehold_cli_support::exit::{Exit, Failure};
 use leasehold_client::OwningSide;
+use leasehold_command_io::exit::{Exit, Failure};
 
 pub use self::args::{CopyArgs, FinishArgs, MoveArgs, OpenArgs};
 
@@ -109,7 +109,7 @@ pub fn run(command: MoveCommand<'_>) -> LocalBoxFuture<'_, Result<Exit, Failure>
 }
 
 fn rejected(problem: impl AsRef<str>) -> Failure {
-    Failure::new(Exit::Rejected, leasehold_cli_support::output::sanitize(problem.as_ref()))
+    Failure::new(Exit::Rejected, leasehold_command_io::output::sanitize(problem.as_ref()))
 }
 
 /// Adds a line to a failure's message.

@@ -1,6 +1,6 @@
 //! What Redis reports about the user of the lock connections, and whether the arguments agree with that.
 
-use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_command_io::exit::{Exit, Failure};
 use sha2::{Digest, Sha256};
 
 use super::plan::Problem;

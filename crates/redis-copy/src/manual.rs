@@ -1,7 +1,7 @@
 //! `leasehold redis import` and `export`: the operator cuts the connections before the copy, and switches afterwards.
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::print_notice;
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::print_notice;
 
 use super::args::CopyArgs;
 use super::copier::{Copier, Procedure, in_use};

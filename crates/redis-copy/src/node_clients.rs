@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::print_notice;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::print_notice;
 use leasehold_redis::SENTINEL_MASTER_NAME;
 
 use super::server::{Connection, Frame, Server, command};

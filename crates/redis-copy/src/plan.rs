@@ -23,7 +23,7 @@ impl Problem {
     }
 
     pub(super) fn row(&self) -> [String; 2] {
-        [&self.key, &self.reason].map(|text| leasehold_cli_support::output::sanitize(text))
+        [&self.key, &self.reason].map(|text| leasehold_command_io::output::sanitize(text))
     }
 }
 

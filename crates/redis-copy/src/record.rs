@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use leasehold_cli_support::connectivity::diagnose_error;
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::{ClientOptions, OwningSide, RedisMove, SetRedisMoveRequest};
+use leasehold_command_io::exit::Failure;
+use leasehold_connection::connectivity::diagnose_error;
 use leasehold_platform::random;
 use rand::Rng;
 use serde::{Deserialize, Serialize};

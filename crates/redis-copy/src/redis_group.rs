@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::print_notice;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::print_notice;
 use leasehold_redis::COPY_CLIENT_NAME;
 
 use super::lock_user::{LockUser, RedisClient};
@@ -190,7 +190,7 @@ impl SafeModules {
         let mut loaded = names.filter(|name| !BUILT_IN_MODULES.contains(name)).map(str::to_owned);
         if self.accepts_more {
             for name in loaded.by_ref().filter(|name| self.names.insert(name.clone())) {
-                leasehold_cli_support::output::print_notice(&format!(
+                leasehold_command_io::output::print_notice(&format!(
                     "leasehold: --force adds the module {name:?} to the config file of Redis: if its command line or an \
                      included file loads it too, remove that line before Redis restarts"
                 ));

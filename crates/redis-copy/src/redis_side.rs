@@ -1,8 +1,8 @@
 //! Reads the locks and counters of a real Redis.
 
 use bytes::Bytes;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::format_duration_ms;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::format_duration_ms;
 use leasehold_redis::{CompanionKey, names};
 
 use super::cluster_side::Limits;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::{format_duration_ms, to_millis};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{format_duration_ms, to_millis};
 
 use super::copier::{Copier, Procedure};
 use super::plan::{Plan, Problem};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::{self, format_duration_ms, print_result, to_millis};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{self, format_duration_ms, print_result, to_millis};
 use serde::Serialize;
 
 use super::args::CopyArgs;

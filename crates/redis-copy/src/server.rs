@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::try_join_all;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{format_duration, sanitize};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{format_duration, sanitize};
 use leasehold_platform::net::{ByteStream, Dialer};
 use leasehold_redis::{Protocol, Reply};
 use redis_protocol::resp2::decode::decode_bytes_mut;

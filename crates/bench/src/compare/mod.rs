@@ -7,10 +7,10 @@ use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold_cli_support::args::{OutputArgs, parse_duration};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::print_notice;
 use leasehold_client::clock::Clock;
+use leasehold_command_io::args::{OutputArgs, parse_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::print_notice;
 use leasehold_local_cluster::NodeAddresses;
 
 use crate::drivers::leasehold_apis::{LeaseholdApi, Protocol};
@@ -227,7 +227,7 @@ pub(super) async fn run(mut args: CompareArgs) -> Result<Exit, Failure> {
         return Err(Failure::usage(format!("--connections: every value exceeds --concurrency ({})", args.concurrency)));
     }
     args.peers.iter().try_for_each(|peer| peer.validate(args.workload, args.unary))?;
-    leasehold_cli_support::user_file::check("--svg", args.svg.as_deref())?;
+    leasehold_command_io::user_file::check("--svg", args.svg.as_deref())?;
     let parent = args.dir.clone().unwrap_or_else(std::env::temp_dir);
     let dir = tempfile::Builder::new()
         .prefix("leasehold-compare-")

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::{self, Format, print_notice};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{self, Format, print_notice};
 use serde::Serialize;
 
 use super::ratios::{MedianRange, per_round_ratios};

@@ -5,8 +5,8 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::clock::Clock;
+use leasehold_command_io::exit::Failure;
 use tokio::task::JoinSet;
 
 use super::{Job, SystemDescription, merge_stats};

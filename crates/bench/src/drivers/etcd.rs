@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::clock::Clock;
+use leasehold_command_io::exit::Failure;
 use tokio::process::Command;
 
 use super::client_state::{ClientState, JobState, Reply, Request};

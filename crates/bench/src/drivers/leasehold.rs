@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::ClientOptions;
+use leasehold_command_io::exit::Failure;
 use leasehold_local_cluster::{LocalCluster, NodeAddresses, TemporarySecret};
 use leasehold_platform::net::Dialer;
 

@@ -1,8 +1,8 @@
 //! Drives the same Leasehold nodes through their other APIs: Dapr's lock API, JSON holds and the Redis protocol.
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
+use leasehold_command_io::exit::Failure;
 use leasehold_local_cluster::NodeAddresses;
 use leasehold_proto::dapr::dapr_client::DaprClient;
 use leasehold_proto::dapr::unlock_response::Status;

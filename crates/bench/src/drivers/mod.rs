@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use tokio::task::JoinSet;
 
 use crate::load::Workload;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::clock::Clock;
+use leasehold_command_io::exit::Failure;
 use leasehold_platform::net::Dialer;
 use leasehold_proto::v1::mutex_service_client::MutexServiceClient;
 use leasehold_proto::v1::{MutexLockRequest, MutexUnlockRequest};

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use leasehold_platform::net::Dialer;
 use tokio::process::Command;
 

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_proto::v1;
 use leasehold_proto::v1::mutex_service_server::{MutexService, MutexServiceServer};
 use tonic::transport::Server;

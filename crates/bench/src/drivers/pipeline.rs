@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use leasehold_platform::names;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use tokio::process::{Child, Command};
 
 /// Time allowed for a system to start serving.

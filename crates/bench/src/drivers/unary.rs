@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use tokio::task::JoinSet;
 
 use super::client_state::{ClientState, Reply, Request};

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, BytesMut};
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::to_millis;
 use leasehold_client::clock::Clock;
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::to_millis;
 use leasehold_platform::names;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

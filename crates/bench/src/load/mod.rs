@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::to_millis;
 use leasehold_client::TTL_DEFAULT;
 use leasehold_client::clock::{Clock, Moment};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::to_millis;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::random;
 use rand::Rng;

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::user_file::{self, Access};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::user_file::{self, Access};
 
 use super::report::percentile_labels;
 use super::svg::SvgWriter;

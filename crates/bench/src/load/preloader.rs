@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use leasehold_cli_support::output::to_millis;
 use leasehold_client::clock::Moment;
+use leasehold_command_io::output::to_millis;
 use leasehold_proto::v1::AcquireResponse;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer;

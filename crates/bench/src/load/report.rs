@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::{self, Format, print_notice, to_millis};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{self, Format, print_notice, to_millis};
 use serde::Serialize;
 
 use super::plot::{Plot, Series};

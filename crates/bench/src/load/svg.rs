@@ -1,6 +1,6 @@
 //! A minimal SVG writer.
 
-use leasehold_cli_support::output::escape_xml;
+use leasehold_command_io::output::escape_xml;
 
 use std::fmt::{Display, Write as _};
 

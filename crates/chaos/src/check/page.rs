@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_checker::workload::Probes;
-use leasehold_cli_support::output::escape_xml;
+use leasehold_command_io::output::escape_xml;
 
 use super::report::{CHECK_COLUMNS, check_rows, describe_violation, examples, totals};
 use super::verdict::{Run, Verdict, has_result, since_start, time_of};

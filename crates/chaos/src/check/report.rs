@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use leasehold_checker::checks::{Invariant, Violation};
 use leasehold_checker::history::{Call, Mode, Record, Response};
 use leasehold_checker::workload::Probes;
-use leasehold_cli_support::output::{format_duration_ms, print_notice, print_output, print_table};
+use leasehold_command_io::output::{format_duration_ms, print_notice, print_output, print_table};
 
 use super::verdict::{CHECKS, Run, Verdict, has_result, since_start, time_of};
 use crate::verdict::{count, seconds};

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_checker::workload::Probes;
-use leasehold_cli_support::output::print_notice;
 use leasehold_client::{ClientOptions, cluster_status};
+use leasehold_command_io::output::print_notice;
 use leasehold_local_cluster::ClusterDir;
 use tokio::time::{sleep, timeout};
 

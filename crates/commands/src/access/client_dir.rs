@@ -5,9 +5,9 @@ use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::print_notice;
-use leasehold_cli_support::user_file::{self, Access, StagedFile};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::print_notice;
+use leasehold_command_io::user_file::{self, Access, StagedFile};
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls;
 use leasehold_platform::token::AccessToken;

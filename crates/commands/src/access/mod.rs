@@ -7,12 +7,13 @@ mod locks;
 mod parse;
 mod require;
 
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format, print_notice, print_output, sanitize, shell_quote};
 use leasehold_client::{
     AccessChange, AccessEntry, ClientOptions, DropOldAccess, ListAccessResponse, RevokeAccess, RotateAccess,
 };
+use leasehold_command_io::args::OutputArgs;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format, print_notice, print_output, sanitize, shell_quote};
+use leasehold_connection::args::ConnectionArgs;
 use leasehold_json::strip_enum_prefix;
 use leasehold_platform::token::AccessToken;
 use serde::Serialize;

@@ -4,9 +4,9 @@ use std::ffi::OsStr;
 
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::sanitize;
 use leasehold_client::{AccessEntry, AccessRole};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::sanitize;
 use leasehold_platform::settings;
 
 /// The maximum edit distance for a "did you mean" suggestion.

@@ -5,8 +5,8 @@ use std::io::{self, Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::print_notice;
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::print_notice;
 use leasehold_platform::settings::{decode_text, display_path};
 
 use super::BundleFile;

@@ -5,10 +5,11 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format};
 use leasehold_client::clock::Clock;
+use leasehold_command_io::args::{OutputArgs, parse_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format};
+use leasehold_connection::args::ConnectionArgs;
 use serde::Serialize;
 
 use super::health::{POLL_INTERVAL, explain_outage};

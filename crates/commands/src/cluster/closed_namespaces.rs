@@ -1,7 +1,7 @@
 //! The part of `cluster status` and `cluster health` about namespaces that are closed to Redis clients.
 
-use leasehold_cli_support::output::sanitize;
 use leasehold_client::{ClientOptions, OwningSide, StatusResponse, redis_moves};
+use leasehold_command_io::output::sanitize;
 use serde::Serialize;
 
 /// The format level from which a namespace can be closed.

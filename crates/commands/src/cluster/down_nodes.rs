@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_cli_support::output::sanitize;
 use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
+use leasehold_command_io::output::sanitize;
 
 /// The result is only a hint, so a frozen node must not delay the verdict for long.
 const TIMEOUT: Duration = Duration::from_secs(2);

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
-use leasehold_cli_support::connectivity;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format};
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
+use leasehold_command_io::args::{OutputArgs, parse_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format};
+use leasehold_connection::args::ConnectionArgs;
+use leasehold_connection::connectivity;
 
 use super::closed_namespaces::ClosedNamespace;
 use super::down_nodes;

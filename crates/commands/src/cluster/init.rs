@@ -5,11 +5,12 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs, parse_duration};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output;
 use leasehold_client::clock::Clock;
 use leasehold_client::{InitResponse, RestoreRequest, init_cluster};
+use leasehold_command_io::args::{OutputArgs, parse_duration};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output;
+use leasehold_connection::args::ConnectionArgs;
 use leasehold_platform::settings::{decode_text, display_path};
 use serde::Serialize;
 

@@ -1,7 +1,7 @@
 //! The lines of `cluster status` about rejected Redis commands.
 
-use leasehold_cli_support::output::{format_duration_ms, sanitize};
 use leasehold_client::{RedisRejection, RedisRejections};
+use leasehold_command_io::output::{format_duration_ms, sanitize};
 use leasehold_json::non_empty;
 
 const ENTRIES_SHOWN_MAX: usize = 10;

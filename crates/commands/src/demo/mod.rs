@@ -3,9 +3,9 @@
 use std::future::Future;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{print_notice, print_output, program_command};
-use leasehold_cli_support::signals::{self, Signals};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{print_notice, print_output, program_command};
+use leasehold_command_io::signals::{self, Signals};
 use leasehold_local_cluster::{DEMO_STORE_NAME, LocalCluster, LocalClusterOptions, Ports};
 use leasehold_platform::net::Dialer;
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::print_output;
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, ClientOptions, Guard, LockInfo, StatusResponse, Token, TryAcquire, cluster_status};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::print_output;
 use leasehold_local_cluster::{LocalCluster, is_formed};
 use leasehold_platform::net::Dialer;
 use tokio::task::JoinHandle;

@@ -2,10 +2,10 @@
 
 use std::io::{self, Write as _};
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::{
     AccessChange, AccessRole, Client, ClientOptions, Error, GrantAccess, TryAcquire, change_access, cluster_status,
 };
+use leasehold_command_io::exit::Failure;
 use leasehold_local_cluster::{LocalCluster, TemporarySecret};
 use leasehold_platform::net::Dialer;
 use leasehold_platform::tls::{ca_certificates_pem, read_secrets};

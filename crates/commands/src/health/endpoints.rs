@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use leasehold_cli_support::output::print_notice;
 use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
+use leasehold_command_io::output::print_notice;
 use leasehold_platform::names;
 use leasehold_platform::net::NO_MORE_CONNECTIONS_MESSAGE;
 

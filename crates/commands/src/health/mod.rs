@@ -5,8 +5,8 @@ mod quorum;
 mod stop_check;
 mod stop_queue;
 
-use leasehold_cli_support::exit::Exit;
 use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
+use leasehold_command_io::exit::Exit;
 use serde::Serialize;
 
 pub use self::endpoints::EndpointCheck;

@@ -2,10 +2,11 @@
 
 mod text;
 
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, print_notice, sanitize};
 use leasehold_client::{Error, LimitChange, LimitInfo, LimitUnit};
+use leasehold_command_io::args::OutputArgs;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, print_notice, sanitize};
+use leasehold_connection::args::ConnectionArgs;
 use leasehold_json::{non_empty, strip_enum_prefix as enum_name};
 use leasehold_platform::settings;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! Parses and formats the names and values of limits.
 
-use leasehold_cli_support::args::parse_duration;
-use leasehold_cli_support::output::format_duration_ms;
 use leasehold_client::{LimitChange, LimitInfo, LimitUnit};
+use leasehold_command_io::args::parse_duration;
+use leasehold_command_io::output::format_duration_ms;
 use leasehold_platform::settings;
 
 use crate::to_millis;

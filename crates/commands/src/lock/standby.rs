@@ -10,9 +10,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_cli_support::broken_pipe;
-use leasehold_cli_support::signals::Signals;
 use leasehold_client::clock::{Clock, Moment};
+use leasehold_command_io::broken_pipe;
+use leasehold_command_io::signals::Signals;
 use leasehold_os as os;
 use leasehold_os::systemd::{Notifier, watchdog_timeout};
 use leasehold_reaper::foreground::controlling_terminal;

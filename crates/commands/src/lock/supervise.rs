@@ -5,12 +5,12 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Duration;
 
-use leasehold_cli_support::connection::ConnectionSettings;
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::{format_duration, print_notice, sanitize};
-use leasehold_cli_support::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{format_duration, print_notice, sanitize};
+use leasehold_command_io::signals::{Signals, exit_code};
+use leasehold_connection::settings::ConnectionSettings;
 use leasehold_os as os;
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report, StopRequest};
 use leasehold_reaper::descendants::Descendants;

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anstyle::{AnsiColor, Style};
-use leasehold_cli_support::exit::Exit;
-use leasehold_cli_support::output::{format_age_ms, sanitize, to_millis};
 use leasehold_client::{TopEntry, TopResponse};
+use leasehold_command_io::exit::Exit;
+use leasehold_command_io::output::{format_age_ms, sanitize, to_millis};
 use textwrap::WordSplitter;
 use unicode_width::UnicodeWidthStr;
 

@@ -3,8 +3,8 @@
 //! A node that waits for the CPU also syncs and responds late, and a heartbeat can wait for a disk. Each time therefore
 //! counts only as far as those do not explain it.
 
-use leasehold_cli_support::output::{self, format_age_ms};
 use leasehold_client::{LatencyResponse, NodeLatency, RoundTrip, StatusResponse, TopEntry, TopResponse};
+use leasehold_command_io::output::{self, format_age_ms};
 use serde::Serialize;
 
 use super::snapshot::missing_nodes_text;

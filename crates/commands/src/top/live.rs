@@ -4,10 +4,10 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::signals::{Signals, terminate_with_signal};
 use leasehold_client::clock::Clock;
 use leasehold_client::{ClientOptions, Error};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::signals::{Signals, terminate_with_signal};
 use rustix::process::{Signal, getpid, kill_process};
 
 use super::frame;

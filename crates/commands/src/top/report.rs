@@ -1,8 +1,8 @@
 //! Prints one snapshot in full, as tables or JSON.
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format, format_age_ms, print_notice, print_output};
 use leasehold_client::{ClientOptions, TopEntry, TopResponse};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format, format_age_ms, print_notice, print_output};
 use leasehold_json::TopJson;
 use serde::Serialize;
 

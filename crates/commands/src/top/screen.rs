@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use anstyle::Style;
-use leasehold_cli_support::output;
+use leasehold_command_io::output;
 use rustix::io::{ioctl_fionread, read};
 use rustix::process::getpgrp;
 use rustix::termios::{

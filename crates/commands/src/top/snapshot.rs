@@ -1,8 +1,8 @@
 //! Fetches everything that `top` shows at one time.
 
-use leasehold_cli_support::exit::Exit;
-use leasehold_cli_support::output::sanitize;
 use leasehold_client::{ClientOptions, Error, StatusResponse, TopResponse};
+use leasehold_command_io::exit::Exit;
+use leasehold_command_io::output::sanitize;
 
 use super::latency::Diagnosis;
 use crate::cluster::closed_namespaces::ClosedNamespace;

@@ -3,7 +3,7 @@
 //! comfy-table narrows every column of a table that does not fit, and so cuts numbers. It cannot drop columns instead.
 
 use anstyle::Style;
-use leasehold_cli_support::output::sanitize;
+use leasehold_command_io::output::sanitize;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::screen::Line;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::{format_age_ms, sanitize};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{format_age_ms, sanitize};
 use leasehold_consensus::Backup;
 use leasehold_consensus::clock::Clock;
 

@@ -3,7 +3,7 @@
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_consensus::debug::{DumpError, backup_from_data_dir, dump_log};
 use leasehold_platform::settings::{self, display_path};
 

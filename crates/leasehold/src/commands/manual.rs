@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::CommandFactory;
 use clap_complete::Shell;
 use clap_mangen::Man;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output;
-use leasehold_cli_support::user_file::{Access, StagedFile};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output;
+use leasehold_command_io::user_file::{Access, StagedFile};
 
 use crate::cli::Cli;
 

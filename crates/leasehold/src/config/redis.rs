@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use leasehold_cli_support::args::parse_duration;
+use leasehold_command_io::args::parse_duration;
 use leasehold_consensus::Limits;
 use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
 use leasehold_platform::settings::{self, Secret, display_path};

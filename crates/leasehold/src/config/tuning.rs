@@ -61,7 +61,7 @@ impl FileTuning {
         let default = Tuning::default();
         let duration = |field: &str, value: Option<String>, default: Duration| match value {
             None => Ok(default),
-            Some(text) => leasehold_cli_support::args::parse_duration(&text)
+            Some(text) => leasehold_command_io::args::parse_duration(&text)
                 .map_err(|error| ConfigError::new(format!("tuning.{field}"), format!("{text:?}: {error}"))),
         };
         let log_bytes_max = mib_to_bytes("tuning.log-mib", self.log_mib, LOG_MIB_MIN)?;

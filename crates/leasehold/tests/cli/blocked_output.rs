@@ -4,7 +4,7 @@ use std::io::{self, BufRead, BufReader, PipeReader, PipeWriter, Write};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
-use leasehold_cli_support::{output, output_queue};
+use leasehold_command_io::{output, output_queue};
 use leasehold_local_cluster::{LocalCluster, LocalClusterOptions};
 use rustix::io::ioctl_fionbio;
 use rustix::process::{Pid, Signal, kill_process};

@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::Write as _;
 use std::time::SystemTime;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::ClusterDir;

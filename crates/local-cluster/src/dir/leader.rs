@@ -4,9 +4,9 @@ use std::fmt::Write as _;
 use std::process::Command;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::print_notice;
 use leasehold_client::{StatusResponse, cluster_status};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::print_notice;
 use tokio::time::{sleep, timeout};
 
 use super::ClusterDir;

@@ -17,8 +17,8 @@ mod settings;
 use std::fs::{self, File, TryLockError};
 use std::path::{Path, PathBuf};
 
-use leasehold_cli_support::exit::Failure;
 use leasehold_client::ClientOptions;
+use leasehold_command_io::exit::Failure;
 
 pub use self::journal::JournalEntry;
 use self::settings::Settings;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use std::{fs, io};
 
 use futures_util::future::join_all;
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::output::print_notice;
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::print_notice;
 use leasehold_platform::net::Dialer;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};

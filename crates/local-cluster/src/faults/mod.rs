@@ -12,7 +12,7 @@ pub(crate) mod relay;
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_cli_support::output::{format_duration, to_millis};
+use leasehold_command_io::output::{format_duration, to_millis};
 use serde::{Deserialize, Serialize};
 
 /// A fault that lasts until it is removed. Nodes are given by their ids.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_cli_support::exit::Failure;
+use leasehold_command_io::exit::Failure;
 
 use super::Mover;
 use crate::copier::Copier;

@@ -13,9 +13,9 @@ mod checks;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{self, Format};
 use leasehold_client::clock::Clock;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format};
 use leasehold_platform::random;
 use rand::Rng;
 

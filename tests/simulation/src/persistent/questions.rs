@@ -5,8 +5,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::Result;
-use leasehold_cli_support::exit::Exit;
 use leasehold_client::{Acquisition, Client, ClientOptions, Error, Role, Wait, cluster_status, remove_node};
+use leasehold_command_io::exit::Exit;
 use leasehold_commands::health::{HealthReport, StopCheck, Verdict};
 use leasehold_platform::simulation;
 use leasehold_testkit::clock::Moment;

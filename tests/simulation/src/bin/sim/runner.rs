@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result};
-use leasehold_cli_support::output::{print_bytes, stdout_error};
+use leasehold_command_io::output::{print_bytes, stdout_error};
 use leasehold_simulation::{SimOptions, SimOutcome, run};
 use leasehold_testkit::clock::Moment;
 

@@ -2,14 +2,17 @@
 
 use std::fmt::{Display, Write as _};
 use std::process::ExitCode;
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use leasehold_client::{Deadlock, Error};
 use serde::Serialize;
 
-use crate::connection::client_certificate_error;
 use crate::output::{self, print_notice, sanitize};
+
+/// The reason why nodes will not accept `--tls-cert`. Nodes silently treat such a client as if it had no certificate.
+pub static CLIENT_CERTIFICATE_ERROR: OnceLock<String> = OnceLock::new();
 
 /// Error reasons that mean access was denied. The last two are returned by administrative calls.
 const ACCESS_DENIED_REASONS: [&str; 4] = ["TOKEN_NEEDED", "ACCESS_DENIED", "Unauthenticated", "PermissionDenied"];
@@ -98,7 +101,7 @@ impl From<Error> for Failure {
             Error::Refused { reason, message, .. } if ACCESS_DENIED_REASONS.contains(&reason.as_str()) => {
                 let ignored = |why| format!("{message}. The node ignored --tls-cert: {why}");
                 let hint = if reason == "TOKEN_NEEDED" { " (for this command, use --token-file)" } else { "" };
-                client_certificate_error().map_or_else(|| format!("{message}{hint}"), ignored)
+                CLIENT_CERTIFICATE_ERROR.get().map_or_else(|| format!("{message}{hint}"), ignored)
             }
             other => other.to_string(),
         };

@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use leasehold_client::{Client, ClientOptions, Error, StatusResponse, cluster_status};
+use leasehold_command_io::broken_pipe;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::print_notice;
 use leasehold_platform::names::{self, ResolveError};
 
 use crate::args::{ClientArgs, ConnectionArgs, ENDPOINT_DEFAULT};
-use crate::broken_pipe;
-use crate::exit::{Exit, Failure};
-use crate::output::print_notice;
 
 /// How long to retry when nothing is listening on any endpoint and `--timeout` is not set. A node restart takes less
 /// than this.

@@ -6,17 +6,14 @@
 use std::ffi::OsString;
 use std::fmt;
 use std::path::Path;
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use leasehold_client::ClientOptions;
+use leasehold_command_io::exit::CLIENT_CERTIFICATE_ERROR;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::tls::{CertificateFiles, ClientTls, parse_secrets};
 use leasehold_platform::token::{AccessToken, TokenSource};
 use serde::{Deserialize, Serialize};
-
-/// The reason why nodes will not accept `--tls-cert`. Nodes silently treat such a client as if it had no certificate.
-static CLIENT_CERTIFICATE_ERROR: OnceLock<String> = OnceLock::new();
 
 /// All settings needed to connect as specified on the command line. The serialized form contains credentials.
 #[derive(Clone, Serialize, Deserialize)]
@@ -86,9 +83,4 @@ impl ConnectionSettings {
         let Some((path, token)) = &self.token else { return Ok(dialer) };
         Ok(dialer.naming(TokenSource::following(Path::new(path), AccessToken::parse(token)?)))
     }
-}
-
-/// Returns the reason why nodes will not accept this process's client certificate, if there is one.
-pub(crate) fn client_certificate_error() -> Option<&'static str> {
-    CLIENT_CERTIFICATE_ERROR.get().map(String::as_str)
 }

@@ -1,4 +1,4 @@
-//! Flags shared by several subcommands, and their value parsers.
+//! The flags that select a cluster, a namespace and the credentials.
 
 use std::convert::Infallible;
 use std::ffi::OsStr;
@@ -11,12 +11,12 @@ use clap::builder::{BoolishValueParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Args, Command};
 use leasehold_client::ClientOptions;
+use leasehold_command_io::args::parse_nonzero_duration;
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::tls::{ClientTls, ClusterSecret, ca_certificates_pem, parse_secrets, read_secrets};
 use leasehold_platform::token::AccessToken;
 
-use crate::connection::{ConnectionSettings, TlsSettings};
-use crate::output::Format;
+use crate::settings::{ConnectionSettings, TlsSettings};
 
 /// The default client listen address of a node, and therefore the default endpoint of a client.
 pub const ENDPOINT_DEFAULT: &str = "127.0.0.1:7400";
@@ -162,13 +162,6 @@ pub struct ClientArgs {
     pub namespace: String,
 }
 
-#[derive(Debug, Clone, Args)]
-pub struct OutputArgs {
-    /// Output format
-    #[arg(short, long, value_enum, ignore_case = true, default_value_t = Format::Table)]
-    pub output: Format,
-}
-
 impl ConnectionArgs {
     pub fn client_options(&self) -> ClientOptions {
         self.settings().client_options()
@@ -245,45 +238,4 @@ impl ClientArgs {
 /// Trims whitespace around the name. Quotes are kept, because the shell has already removed its own quoting.
 fn parse_namespace(text: &str) -> Result<String, Infallible> {
     Ok(settings::trim_whitespace(text).to_owned())
-}
-
-/// Parses a duration such as `90s` or `1m30s`, in lower or upper case.
-pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    // Strip surrounding quotes, which are never part of a duration.
-    let text = settings::trim_quotes_and_whitespace(text);
-    let advice = "use a value such as 500ms, 30s or 2m";
-    // `M` means months in some programs and minutes in others.
-    if !text.starts_with('P') && text.split(|c: char| !c.is_ascii_alphabetic()).any(|unit| unit == "M") {
-        return Err(format!("has an ambiguous unit: M could mean minutes or months; {advice}"));
-    }
-    let normalized = text.to_lowercase().replace("milliseconds", "ms").replace("millisecond", "ms");
-    humantime::parse_duration(&normalized).map_err(|error| match error {
-        // This error lists the valid units, or reports that the unit is missing.
-        humantime::DurationError::UnknownUnit { .. } => format!("{error}; {advice}"),
-        _ => format!("is not a valid duration; {advice}"),
-    })
-}
-
-/// Parses a duration and rejects zero. A TTL of zero would expire immediately.
-pub fn parse_nonzero_duration(text: &str) -> Result<Duration, String> {
-    let parsed = parse_duration(text)?;
-    if parsed.is_zero() { Err("must not be zero: use at least 100ms".to_owned()) } else { Ok(parsed) }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parse_duration_accepts_common_formats_and_rejects_others() {
-        let millis = |text| parse_duration(text).map(|parsed| parsed.as_millis());
-        for text in
-            ["90s", "90S", "1m30s", "1min 30sec", " 90 s ", "1 Min 30 Sec", "90000MS", "'90s'", "90000 milliseconds"]
-        {
-            assert_eq!(millis(text), Ok(90_000), "{text}");
-        }
-        for text in ["5M", "1h 5M", "90", "-1s", "1,5s", "soon", "PT1M30S", ""] {
-            assert!(parse_duration(text).unwrap_err().ends_with("use a value such as 500ms, 30s or 2m"), "{text}");
-        }
-    }
 }
