@@ -1,21 +1,14 @@
 //! Observes and signals the process of a node, which need not be a child of this one.
 
-use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
+use leasehold_os as os;
+pub(crate) use leasehold_os::RunState as State;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// How often a condition in another process is checked.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum State {
-    Running,
-    Frozen,
-    Exited,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct NodeProcess(Pid);
@@ -29,23 +22,8 @@ impl NodeProcess {
         self.0.as_raw_pid()
     }
 
-    /// A process counts as exited only once its last thread has, because until then it keeps its ports and files.
     pub(crate) fn state(self) -> State {
-        let letters: Vec<char> = if has_proc() {
-            let threads = fs::read_dir(self.proc_path("task")).into_iter().flatten().flatten();
-            let stats = threads.filter_map(|thread| fs::read(thread.path().join("stat")).ok());
-            stats.filter_map(|stat| String::from_utf8_lossy(&stat).rsplit_once(") ")?.1.chars().next()).collect()
-        } else {
-            self.ps("stat=").chars().take(1).collect()
-        };
-        let mut alive = letters.into_iter().filter(|letter| !"ZX".contains(*letter)).peekable();
-        if alive.peek().is_none() {
-            State::Exited
-        } else if alive.all(|letter| letter == 'T') {
-            State::Frozen
-        } else {
-            State::Running
-        }
+        os::run_state(self.0)
     }
 
     pub(crate) async fn wait_until(self, condition: impl Fn(State) -> bool) {
@@ -61,33 +39,12 @@ impl NodeProcess {
 
     /// Returns the data directory with which the launcher has started this process, if it is a node.
     pub(crate) fn data_dir(self) -> Option<PathBuf> {
-        let line = self.command_line();
+        let line = os::command_line(self.0)?;
         let (path, _) = line.split_once(" --data-dir ")?.1.split_once(" --listen ")?;
-        Some(self.proc_path("cwd").join(path))
+        Some(Path::new(&format!("/proc/{}/cwd", self.pid())).join(path))
     }
 
     pub(crate) fn has_flag(self, flag: &str, value: &str) -> bool {
-        (self.command_line() + " ").contains(&format!(" {flag} {value} "))
+        os::command_line(self.0).is_some_and(|line| (line + " ").contains(&format!(" {flag} {value} ")))
     }
-
-    fn command_line(self) -> String {
-        if has_proc() {
-            String::from_utf8_lossy(&fs::read(self.proc_path("cmdline")).unwrap_or_default()).replace('\0', " ")
-        } else {
-            self.ps("args=")
-        }
-    }
-
-    fn proc_path(self, name: &str) -> PathBuf {
-        format!("/proc/{}/{name}", self.pid()).into()
-    }
-
-    fn ps(self, column: &str) -> String {
-        let output = Command::new("ps").args(["-ww", "-p", &self.pid().to_string(), "-o", column]).output();
-        output.map(|output| String::from_utf8_lossy(&output.stdout).trim().to_owned()).unwrap_or_default()
-    }
-}
-
-fn has_proc() -> bool {
-    Path::new("/proc/self/task").exists()
 }

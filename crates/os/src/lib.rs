@@ -22,9 +22,9 @@ pub use pipe_transfer::{offer_pipes, receive_pipes};
 pub use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 use system::abstract_address;
 pub use system::{
-    Process, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,
-    exec_ignoring_sigpipe, ignored_signals, parent_of, pending_signals, process_table, set_parent_death_signal,
-    shares_control_group, start_notify_relay,
+    Process, become_subreaper, can_adopt_orphans, command_line, connection_owner, current_exe, die_with_parent,
+    exec_ignoring_sigpipe, ignored_signals, parent_of, pending_signals, process_table, run_state,
+    set_parent_death_signal, shares_control_group, start_notify_relay,
 };
 
 /// The environment variable with the address of systemd's socket: a path, or an abstract name prefixed with `@`.
@@ -37,6 +37,14 @@ pub struct ProcessEntry {
     pub parent: Pid,
     /// The process group, if it is needed to find orphans (see [`can_adopt_orphans`]).
     pub group: Option<Pid>,
+}
+
+/// Whether a process runs, has been stopped by a signal, or has exited. A zombie has exited.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RunState {
+    Running,
+    Frozen,
+    Exited,
 }
 
 /// A set of signals, with bit N - 1 for signal N.

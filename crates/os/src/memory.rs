@@ -3,6 +3,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use procfs_core::{FromRead as _, ProcessCGroup, ProcessCGroups};
+
 /// Returns the machine's total memory or the cgroup limit, whichever is lower. Returns `None` if neither is available.
 #[must_use]
 pub fn limit_bytes() -> Option<u64> {
@@ -20,6 +22,8 @@ pub fn used_bytes() -> Option<u64> {
 }
 
 /// Parses a line such as `MemTotal: 2048 kB` and returns the size in bytes.
+///
+/// procfs fails the test below: it rejects a whole file that lacks a field, as `/proc/meminfo` does under gVisor.
 fn parse_size_field(text: &str, name: &str) -> Option<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(name))?;
     let kib: u64 = value.trim().strip_suffix("kB")?.trim().parse().ok()?;
@@ -30,15 +34,15 @@ fn parse_size_field(text: &str, name: &str) -> Option<u64> {
 /// cgroup's file exists.
 fn cgroup_limit_files(groups: &str) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for line in groups.lines() {
-        let mut parts = line.splitn(3, ':').skip(1);
-        let (Some(controllers), Some(group)) = (parts.next(), parts.next()) else { continue };
-        let (root, file) = match controllers {
-            "" => ("/sys/fs/cgroup", "memory.max"),
-            list if list.split(',').any(|name| name == "memory") => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+    for ProcessCGroup { controllers, pathname, .. } in
+        ProcessCGroups::from_read(groups.as_bytes()).into_iter().flatten()
+    {
+        let (root, file) = match &controllers[..] {
+            [] => ("/sys/fs/cgroup", "memory.max"),
+            list if list.iter().any(|name| name == "memory") => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
             _ => continue,
         };
-        let groups = Path::new(group).ancestors();
+        let groups = Path::new(&pathname).ancestors();
         files.extend(groups.map(|group| Path::new(root).join(group.strip_prefix("/").unwrap_or(group)).join(file)));
     }
     files

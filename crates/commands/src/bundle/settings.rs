@@ -88,6 +88,9 @@ impl SettingsReport {
     }
 
     /// Adds the settings of a process if it is a node. Only root can read the environment of another user's process.
+    ///
+    /// procfs fails the test below. It rejects a command line that is not UTF-8, which would leave that node's secrets
+    /// in the bundle.
     fn add_process(&mut self, proc_dir: &Path) {
         let read = |name: &str| fs::read(proc_dir.join(name)).unwrap_or_default();
         let texts = |bytes: Vec<u8>| {
@@ -175,5 +178,20 @@ impl SettingsReport {
                 self.secrets.extend(std::iter::once(raw).chain(cleaned));
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_of_a_node_are_found_if_an_argument_is_not_utf8() {
+        let proc_dir = tempfile::tempdir().unwrap();
+        fs::write(proc_dir.path().join("cmdline"), b"leasehold\0serve\0--data-dir\0/K\xf6ln\0").unwrap();
+        fs::write(proc_dir.path().join("environ"), b"LEASEHOLD_CONSOLE_PASSWORD=sesame\0").unwrap();
+        let mut report = SettingsReport::default();
+        report.add_process(proc_dir.path());
+        assert_eq!(report.secrets, ["sesame"]);
     }
 }

@@ -19,7 +19,9 @@ mod processes;
 mod sockets;
 
 pub use notify::start_relay as start_notify_relay;
-pub use processes::{Process, ignored_signals, parent_of, pending_signals, process_table, shares_control_group};
+pub use processes::{
+    Process, command_line, ignored_signals, parent_of, pending_signals, process_table, run_state, shares_control_group,
+};
 pub use sockets::connection_owner;
 
 static CAN_ADOPT_ORPHANS: AtomicBool = AtomicBool::new(true);

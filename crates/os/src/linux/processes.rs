@@ -12,7 +12,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, PidfdFlags, Signal, getpid, kill_process, pidfd_open, pidfd_send_signal};
 
 use super::can_adopt_orphans;
-use crate::{ProcessEntry, SignalMask};
+use crate::{ProcessEntry, RunState, SignalMask};
 
 /// The most walks of a tree in one listing. A job that keeps forking could otherwise prolong it for ever.
 const WALKS_MAX: usize = 3;
@@ -93,6 +93,25 @@ fn read_stat(pid: Pid) -> Option<Stat> {
 /// Returns the parent of a process, or `None` for the init process or if `/proc` is unavailable.
 pub fn parent_of(pid: Pid) -> Option<Pid> {
     Pid::from_raw(read_stat(pid)?.ppid)
+}
+
+/// A process counts as exited only once its last thread has, because until then it keeps its ports and files.
+pub fn run_state(pid: Pid) -> RunState {
+    let threads = ProcessDir::new(pid.as_raw_pid()).and_then(|process| process.tasks());
+    let letters = threads.into_iter().flatten().filter_map(|thread| Some(thread.ok()?.stat().ok()?.state));
+    let mut alive = letters.filter(|letter| !"ZX".contains(*letter)).peekable();
+    if alive.peek().is_none() {
+        RunState::Exited
+    } else if alive.all(|letter| letter == 'T') {
+        RunState::Frozen
+    } else {
+        RunState::Running
+    }
+}
+
+/// Returns the arguments of a process, separated by spaces, or `None` if they cannot be read.
+pub fn command_line(pid: Pid) -> Option<String> {
+    Some(ProcessDir::new(pid.as_raw_pid()).and_then(|process| process.cmdline()).ok()?.join(" "))
 }
 
 /// Returns the signals that a process has received, but has blocked or not yet handled. Its name must be UTF-8.

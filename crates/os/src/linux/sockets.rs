@@ -1,8 +1,7 @@
 //! Finds the process behind a TCP connection on loopback, from `/proc`.
 
-use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
-use std::path::PathBuf;
+use procfs::net::{tcp, tcp6};
+use procfs::process::{FDTarget, Process as ProcessDir};
 
 use super::Process;
 
@@ -16,20 +15,14 @@ pub fn connection_owner(
     if let [only] = candidates[..] {
         return Some(only);
     }
-    let (source, destination) = (format!(":{source_port:04X}"), format!(":{destination_port:04X}"));
-    let socket_link = |line: String| match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
-        [_, local, remote, _, _, _, _, _, _, inode, ..]
-            if local.ends_with(&source) && remote.ends_with(&destination) =>
-        {
-            Some(PathBuf::from(format!("socket:[{inode}]")))
-        }
-        _ => None,
-    };
     // Java connects to IPv4 addresses from IPv6 sockets.
-    let tables = ["/proc/net/tcp", "/proc/net/tcp6"].into_iter().flat_map(File::open);
-    let socket = tables.flat_map(|table| BufReader::new(table).lines().map_while(Result::ok)).find_map(socket_link)?;
+    let mut sockets = [tcp, tcp6].into_iter().flat_map(|read| read().unwrap_or_default());
+    let socket = sockets.find(|socket| {
+        socket.local_address.port() == source_port && socket.remote_address.port() == destination_port
+    })?;
     candidates.into_iter().find(|process| {
-        let mut descriptors = fs::read_dir(format!("/proc/{}/fd", process.pid.as_raw_nonzero())).into_iter().flatten();
-        descriptors.any(|entry| entry.and_then(|entry| fs::read_link(entry.path())).is_ok_and(|link| link == socket))
+        let descriptors = ProcessDir::new(process.pid.as_raw_pid()).and_then(|process| process.fd());
+        let mut targets = descriptors.into_iter().flatten().flatten().map(|descriptor| descriptor.target);
+        targets.any(|target| matches!(target, FDTarget::Socket(inode) if inode == socket.inode))
     })
 }

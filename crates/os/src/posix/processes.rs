@@ -1,12 +1,13 @@
 //! Reads the process table with sysinfo.
 
+use std::ffi::OsStr;
 use std::io;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
-use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
+use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
 
-use crate::{ProcessEntry, SignalMask};
+use crate::{ProcessEntry, RunState, SignalMask};
 
 /// A process, identified only by its pid. Use it immediately, before the pid can be reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -46,6 +47,22 @@ pub fn process_table(_ancestor: Pid, _depth_max: usize) -> io::Result<Vec<Proces
 
 pub fn parent_of(pid: Pid) -> Option<Pid> {
     from_sysinfo(read_process(pid, sysinfo::Process::parent)??)
+}
+
+pub fn run_state(pid: Pid) -> RunState {
+    match read_process(pid, sysinfo::Process::status) {
+        None => RunState::Exited,
+        Some(ProcessStatus::Stop) => RunState::Frozen,
+        Some(_) => RunState::Running,
+    }
+}
+
+/// Returns the arguments of a process, separated by spaces, or `None` if they cannot be read.
+pub fn command_line(pid: Pid) -> Option<String> {
+    let (pid, mut system) = (to_sysinfo(pid), System::new());
+    let fields = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
+    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, fields);
+    system.process(pid)?.cmd().join(OsStr::new(" ")).into_string().ok()
 }
 
 /// Returns `None`: POSIX cannot read the signals of another process.
