@@ -4,6 +4,8 @@
 //! clap as the flag's default. An explicit flag therefore still overrides the variable. An empty variable counts as
 //! unset. An invalid value is an error only if the subcommand has the corresponding flag, and the error names the
 //! variable.
+//!
+//! The manual promises this cleaning, and clap alone fails `namespace_variable_is_stripped_of_quotes_and_whitespace`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};

@@ -1,6 +1,7 @@
 //! Sends `sd_notify(3)` messages to systemd.
 //!
-//! The sd-notify crate cannot send to an abstract socket, which systemd and the relay of `leasehold lock` use.
+//! The sd-notify crate fails `node_notifies_systemd_of_ready_status_watchdog_and_stopping`: it cannot send to an
+//! abstract socket, which systemd and the relay of `leasehold lock` use.
 
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

@@ -4,8 +4,8 @@
 //! run --env-file` passes `"prod "`. Both must mean the same namespace, so surrounding quotes and whitespace are
 //! stripped repeatedly. Text that looks like a mistake is rejected with an error that shows the correct form.
 //!
-//! A parser of shell words, such as shlex, does not fit: a shell may have removed its quotes already, so `it's` and
-//! `team a` are valid values.
+//! A parser of shell words, such as shlex, fails `inner_characters_are_preserved`: a shell may have removed its quotes
+//! already, so `it's` and `team a` are valid values.
 
 mod credential;
 mod file;

@@ -1,6 +1,7 @@
 //! A minimal Redis client, for both a real Redis and the Redis port of a node.
 //!
-//! The redis crate cannot run `MONITOR` on a connection of our dialer, so it would need its own TLS and host lookups.
+//! The redis crate runs `MONITOR` only on a connection with its own TLS. That fails `weaker_certificates_need_a_flag`,
+//! because it cannot trust a server's own certificate as the CA, as `--redis-tls-verify ca` does.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! The Prometheus text format, for the metrics that are computed at each scrape.
 //!
-//! metrics-exporter-prometheus cannot write these. It builds a histogram only from single samples, not from bucket
+//! metrics-exporter-prometheus fails both tests below. It builds a histogram only from single samples, not from bucket
 //! counts. It also gives `a\b` and `a\\b` the same label, so two locks would share a series.
 
 use std::borrow::Borrow;

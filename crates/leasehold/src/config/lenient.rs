@@ -1,4 +1,7 @@
 //! Deserializers that accept the common spellings of config values.
+//!
+//! serde's own fail `config_accepts_common_value_formats_and_explains_invalid_ones`: they name the expected Rust type,
+//! not the form to write.
 
 use std::fmt;
 use std::str::FromStr;
