@@ -6,15 +6,17 @@ use std::{env, fs, io};
 
 /// The source paths that are hashed into the build id. A change to any of them rebuilds this crate anyway, so the build
 /// id causes no extra rebuilds.
-const SOURCE_PATHS: [&str; 15] = [
+const SOURCE_PATHS: [&str; 17] = [
     "../../Cargo.lock",
     "../chaos/src",
-    "../cli-support/src",
+    "../command-io/src",
     "../commands/src",
+    "../connection/src",
     "../consensus/src",
     "../frontend/src",
     "../json/src",
     "../local-cluster/src",
+    "../os/src",
     "../platform/src",
     "../proto/src",
     "../reaper/src",
@@ -30,6 +32,9 @@ fn main() -> io::Result<()> {
     let mut startup = cc::Build::new();
     if env::var_os("CARGO_FEATURE_POSIX_FALLBACKS").is_some() {
         startup.define("POSIX_FALLBACKS", None);
+    }
+    if env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static")) {
+        startup.define("STATIC_LIBC", None);
     }
     // Link the object file directly, because the linker drops a library that nothing references.
     for object in startup.file("src/startup.c").compile_intermediates() {

@@ -12,11 +12,11 @@ mod redis_rejections;
 
 use std::collections::BTreeMap;
 
-use leasehold_cli_support::args::{ConnectionArgs, OutputArgs};
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::{failure_tolerance_text, reported_problem};
-use leasehold_cli_support::output;
 use leasehold_client::{NodeStatus, StatusResponse, cluster_status, cluster_status_with_redis_rejections};
+use leasehold_command_io::args::OutputArgs;
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output;
+use leasehold_connection::args::ConnectionArgs;
 use leasehold_json::{StatusJson, non_empty, role_name};
 use serde::Serialize;
 
@@ -24,6 +24,7 @@ use self::closed_namespaces::ClosedNamespace;
 use self::encryption::{encryption_summary, secrets_summary};
 use self::placement::{leader_priorities_summary, round_trips_summary};
 use super::{diagnose, print_result};
+use crate::health::{failure_tolerance_text, reported_problem};
 
 #[derive(Debug, clap::Args)]
 pub struct StatusArgs {

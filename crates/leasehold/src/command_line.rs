@@ -4,6 +4,8 @@
 //! clap as the flag's default. An explicit flag therefore still overrides the variable. An empty variable counts as
 //! unset. An invalid value is an error only if the subcommand has the corresponding flag, and the error names the
 //! variable.
+//!
+//! The manual promises this cleaning, and clap alone fails `namespace_variable_is_stripped_of_quotes_and_whitespace`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
@@ -12,8 +14,8 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Id};
-use leasehold_cli_support::args::parse_duration;
-use leasehold_cli_support::exit::{self, Failure};
+use leasehold_command_io::args::parse_duration;
+use leasehold_command_io::exit::{self, Failure};
 use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUFFIX};
 
 use crate::cli::{Cli, CliCommand, command_with_sections};

@@ -237,6 +237,7 @@ fn config_accepts_common_value_formats_and_explains_invalid_ones() {
         ("[tuning]\nheartbeat = 5s", "use heartbeat = \"5s\", with the quotes"),
         ("[tuning]\nheartbeat = true", "use a value such as"),
         ("[tuning]\nmemory-mib = '1.5MB'", "use a whole number of MiB"),
+        ("[tuning]\nlog-mib = '2GiB'", "without a unit"),
         ("peers = 1", "use peers = "),
         ("node-id\u{a0}= 1", "U+00A0"),
     ] {
@@ -247,7 +248,7 @@ fn config_accepts_common_value_formats_and_explains_invalid_ones() {
 
 #[test]
 fn sizes_keywords_and_booleans_accept_common_spellings() {
-    for size in ["2048", "2_048", "'2048'", "'2GiB'", "'2 gb'", "2048.0", "'2048 MiB'"] {
+    for size in ["2048", "2_048", "'2048'", "2048.0"] {
         let text = format!("{MINIMAL_CONFIG}[tuning]\nmemory-mib = {size}");
         assert_eq!(load_config(text.as_bytes()).unwrap().frontend.memory_max, Some(2 << 30), "{size}");
     }
@@ -351,7 +352,7 @@ fn passwords_differing_only_in_quotes_stay_literal_across_namespaces() {
 
 #[test]
 fn hostname_node_id_works_from_flag_and_file() {
-    let hostname = leasehold_cli_support::os::hostname();
+    let hostname = leasehold_os::hostname();
     let expected = NodeIdSetting::Hostname.resolve(&hostname);
     let rest = "data-dir = '/data'\npeers = '1=127.0.0.1:1,2=127.0.0.1:2'\n";
     let by_file = Settings::merge(parse_flags(&[]), parse_toml(&format!("node-id = 'hostname'\n{rest}")).unwrap());
@@ -389,10 +390,7 @@ fn host_names_are_the_own_and_advertised_names() {
     ];
     let text = "advertise = 'public:3'\ntls-names = 'balancer'\n[redis]\nadvertise = 'redis:4'";
     let names = Settings::from_text(parse_flags(&flags), text).unwrap().frontend.host_names;
-    assert_eq!(
-        names,
-        ["balancer", "own", "public", "localhost", "redis", leasehold_cli_support::os::hostname().as_str()]
-    );
+    assert_eq!(names, ["balancer", "own", "public", "localhost", "redis", leasehold_os::hostname().as_str()]);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Connects to the Redis port of a node.
 
-use leasehold_cli_support::exit::{Exit, Failure};
+use leasehold_command_io::exit::{Exit, Failure};
 
 use super::server::{Connection, Server};
 

@@ -1,12 +1,15 @@
 //! A minimal Redis client, for both a real Redis and the Redis port of a node.
+//!
+//! The redis crate runs `MONITOR` only on a connection with its own TLS. That fails `weaker_certificates_need_a_flag`,
+//! because it cannot trust a server's own certificate as the CA, as `--redis-tls-verify ca` does.
 
 use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::future::try_join_all;
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::output::{format_duration, sanitize};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{format_duration, sanitize};
 use leasehold_platform::net::{ByteStream, Dialer};
 use leasehold_redis::{Protocol, Reply};
 use redis_protocol::resp2::decode::decode_bytes_mut;

@@ -5,13 +5,13 @@ use std::ffi::OsString;
 use std::io;
 use std::time::Duration;
 
-use leasehold_cli_support::connection::ConnectionSettings;
-use leasehold_cli_support::exit::Failure;
-use leasehold_cli_support::os;
-use leasehold_cli_support::output::{format_duration, print_notice, sanitize};
-use leasehold_cli_support::signals::{Signals, exit_code};
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
+use leasehold_command_io::exit::Failure;
+use leasehold_command_io::output::{format_duration, print_notice, sanitize};
+use leasehold_command_io::signals::{Signals, exit_code};
+use leasehold_connection::settings::ConnectionSettings;
+use leasehold_os as os;
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report, StopRequest};
 use leasehold_reaper::descendants::Descendants;
 use leasehold_reaper::{ReaperArgs, SignalMargins, detach_stdio};
@@ -183,8 +183,8 @@ impl<'a> Supervisor<'a> {
     ) -> io::Result<Child> {
         let wrapper_group = self.terminal.as_ref().and_then(Terminal::interactive_group);
         self.shares_terminal = wrapper_group.is_some();
-        let mut reaper =
-            ReaperArgs::command(reaper_ends, self.reaper_deadline(), self.margins, wrapper_group, command)?;
+        let deadline = self.reaper_deadline();
+        let mut reaper = ReaperArgs::command(reaper_ends, deadline, self.margins, wrapper_group, command, io::stdin())?;
         for (name, value) in &environment.0 {
             match value {
                 Some(value) => reaper.env(name, value),

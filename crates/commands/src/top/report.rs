@@ -1,14 +1,14 @@
 //! Prints one snapshot in full, as tables or JSON.
 
-use leasehold_cli_support::exit::{Exit, Failure};
-use leasehold_cli_support::health::HealthReport;
-use leasehold_cli_support::output::{self, Format, format_age_ms, print_notice, print_output};
 use leasehold_client::{ClientOptions, TopEntry, TopResponse};
+use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::output::{self, Format, format_age_ms, print_notice, print_output};
 use leasehold_json::TopJson;
 use serde::Serialize;
 
 use super::latency::{Diagnosis, NODE_HEADER};
 use super::snapshot::{Snapshot, missing_nodes_text};
+use crate::health::HealthReport;
 use crate::{diagnose, print_result};
 
 #[derive(Serialize)]

@@ -1,7 +1,10 @@
 //! Fits a table into the width of the terminal.
+//!
+//! comfy-table fails `top_shows_stuck_lock_sick_node_and_lost_majority_at_80_and_50_columns`. It narrows every column
+//! of a table that does not fit, and so cuts numbers, instead of dropping columns.
 
 use anstyle::Style;
-use leasehold_cli_support::output::sanitize;
+use leasehold_command_io::output::sanitize;
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 use super::screen::Line;

@@ -1,7 +1,7 @@
 package leasehold.client.internal.connection;
 
+import static java.nio.charset.StandardCharsets.ISO_8859_1;
 import static java.nio.charset.StandardCharsets.US_ASCII;
-import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
@@ -27,22 +27,22 @@ import javax.net.ssl.TrustManagerFactory;
 public final class Tls {
     /** The dNSName type of a subject alternative name (RFC 5280). */
     private static final Integer DNS_NAME = 2;
-    /** The first byte of a DER-encoded certificate. */
-    private static final byte DER_SEQUENCE = 0x30;
+    /** The UTF-8 byte order mark, as ISO 8859-1 decodes it. */
+    private static final String BYTE_ORDER_MARK = "\u00ef\u00bb\u00bf";
 
     private Tls() {}
 
     /** Returns a socket factory that trusts only the certificates in {@code caFile}. */
     public static SSLSocketFactory socketFactoryTrusting(Path caFile) {
         try {
-            var bytes = Files.readAllBytes(caFile);
-            if (bytes.length < 2 || bytes[0] != DER_SEQUENCE || bytes[1] >= 0) {
-                bytes = TextFile.decode(bytes).getBytes(UTF_8);
-            }
+            // CertificateFactory reads both PEM and DER, but skips a PEM block that follows a byte order mark.
+            // Concatenated files have one before each block. ISO 8859-1 preserves all other bytes.
+            var content = Files.readString(caFile, ISO_8859_1).replace(BYTE_ORDER_MARK + "-----", "-----");
+            var bytes = new ByteArrayInputStream(content.getBytes(ISO_8859_1));
             var store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
             var certificates = CertificateFactory.getInstance("X.509");
-            for (var certificate : certificates.generateCertificates(new ByteArrayInputStream(bytes))) {
+            for (var certificate : certificates.generateCertificates(bytes)) {
                 store.setCertificateEntry("ca-" + store.size(), certificate);
             }
             if (store.size() == 0) {
@@ -54,7 +54,9 @@ public final class Tls {
             context.init(null, trust.getTrustManagers(), null);
             return context.getSocketFactory();
         } catch (IOException | GeneralSecurityException error) {
-            throw new IllegalArgumentException("cannot read the certificate in " + caFile + ": " + error, error);
+            throw new IllegalArgumentException(
+                    "cannot read the certificate in " + caFile + ", which must be DER, or PEM in UTF-8: " + error,
+                    error);
         }
     }
 
@@ -95,6 +97,7 @@ public final class Tls {
         }
     }
 
+    /** The JDK's own check rejects a Docker Compose name such as {@code shop_locks_1} as an illegal domain name. */
     static void verifyName(X509Certificate certificate, String name) throws CertificateException {
         int dot = name.indexOf('.');
         var wildcard = dot > 0 && dot < name.lastIndexOf('.') ? "*" + name.substring(dot) : name;
