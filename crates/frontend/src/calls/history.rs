@@ -46,9 +46,8 @@ impl CallHandler {
 /// Adds the replicated history of a tracked lock to this node's recent events, which may reach further back.
 fn merge_recorded(response: &mut v1::HistoryResponse, recorded: &LockHistory, limit: usize) {
     let entries = &mut response.entries;
-    // Waits have no id. Both sources end with the same wait, so the newest ones are the duplicates.
-    let mut duplicates = 0..recorded.waits.len();
-    entries.retain(|entry| entry.token != 0 || duplicates.next().is_none());
+    // Waits have no token. Both sources end with the same wait, so the newest ones are the duplicates.
+    entries.extract_if(.., |entry| entry.token == 0).take(recorded.waits.len()).for_each(drop);
     entries.extend(recorded.waits.iter().rev().map(|record| convert::recorded_entry(recorded, record)));
     for grant in recorded.grants.iter().map(|record| convert::recorded_entry(recorded, record)) {
         match entries.iter_mut().find(|entry| entry.token == grant.token) {
