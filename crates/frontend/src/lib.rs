@@ -4,7 +4,8 @@
 //!
 //! 1. Shared services: `options`, `convert`, `activity`, `error`, `metrics`, `auth`, `quota`, `watch` and `validate`.
 //! 2. `calls` validates a request, and submits a command to [`leasehold_consensus::Node`] or reads its state.
-//! 3. `accept` limits connections, and throttles unauthenticated clients.
+//! 3. `accept` limits connections, and throttles unauthenticated clients. `multiplexer` runs the concurrent calls of a
+//!    gRPC stream or a WebSocket.
 //! 4. `grpc`, `http`, `redis` and `dapr` each translate one API into calls.
 //! 5. `server` binds the APIs to listeners, and starts and stops everything.
 //!
@@ -29,6 +30,7 @@ mod grant_log;
 mod grpc;
 mod http;
 mod metrics;
+mod multiplexer;
 mod options;
 mod quota;
 mod redis;

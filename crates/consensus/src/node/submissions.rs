@@ -38,7 +38,7 @@ pub struct SubmitPipeline<T> {
     channel: Arc<ResultChannel>,
     results: mpsc::UnboundedReceiver<(u64, ProposalResult)>,
     result_buffer: Vec<(u64, ProposalResult)>,
-    /// Operations that took the slow path: they could not be sent immediately, or had to be resent.
+    /// Operations that took the slow path: they could not be sent immediately, had to be resent, or are only tracked.
     slow_submits: FuturesUnordered<Pin<Box<dyn Future<Output = Completion<T>> + Send>>>,
     /// Fires no later than the earliest deadline.
     deadline_timer: Pin<Box<Sleep>>,
@@ -104,6 +104,11 @@ impl<T: Send + 'static> SubmitPipeline<T> {
         if self.in_flight.len == 1 || deadline < self.deadline_timer.deadline() {
             self.deadline_timer.as_mut().reset(deadline);
         }
+    }
+
+    /// Adds an operation that the caller has submitted by other means, so that its result is returned with the others.
+    pub fn track(&mut self, tag: T, result: impl Future<Output = Result<SubmitOutcome, SubmitError>> + Send + 'static) {
+        self.slow_submits.push(Box::pin(async move { (tag, result.await) }));
     }
 
     fn take(&mut self, sequence: u64) -> Option<SentCommand<T>> {

@@ -28,14 +28,21 @@ impl CallTiming {
     /// Starts timing a call with the client's `timeout`.
     pub(crate) fn start(timeout: Option<Duration>, options: &FrontendOptions) -> Self {
         let now = deadline_after(Duration::ZERO);
-        let exceeds_max = timeout.is_some_and(|timeout| timeout >= options.call_max);
-        Self {
+        let time = Self {
             started_at: now,
-            client_deadline: timeout
-                .filter(|timeout| *timeout < options.call_max)
-                .map(|timeout| now + minus_margin(timeout)),
-            default_deadline: now + if exceeds_max { options.call_max } else { options.default_timeout },
+            client_deadline: None,
+            default_deadline: now + options.default_timeout,
             max_deadline: now + options.call_max,
+        };
+        time.with_timeout(timeout, options)
+    }
+
+    /// Applies the client's `timeout` to a timing that was started without one.
+    pub(crate) fn with_timeout(self, timeout: Option<Duration>, options: &FrontendOptions) -> Self {
+        match timeout {
+            None => self,
+            Some(timeout) if timeout >= options.call_max => Self { default_deadline: self.max_deadline, ..self },
+            Some(timeout) => Self { client_deadline: Some(self.started_at + minus_margin(timeout)), ..self },
         }
     }
 

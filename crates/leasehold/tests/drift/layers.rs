@@ -31,7 +31,7 @@ const FRONTEND_LAYERS: Layers = &[
     &["watch"],
     &["validate"],
     &["calls"],
-    &["accept"],
+    &["accept", "multiplexer"],
     &["grpc", "http", "redis", "dapr"],
     &["server"],
     &["bench_support", "fuzzing"],

@@ -1,7 +1,7 @@
 //! The bidirectional `Connect` stream. Clients send operations, and responses are batched and sent in completion order.
 //!
 //! Each stream is served by its own task ([`stream`]), not by the response body, so that operations make progress while
-//! the client is not reading.
+//! the client is not reading. The task drives a [`crate::multiplexer`], for which [`adapter`] translates.
 //!
 //! Limits per stream:
 //!
@@ -10,6 +10,7 @@
 //! - **Large unread responses** are replaced by errors at their limit ([`response_queue`]).
 //! - **Watches** share a small buffer of unsent messages, which are sent after the responses ([`watches`]).
 
+mod adapter;
 mod operations;
 mod response_queue;
 mod stream;
@@ -17,7 +18,7 @@ mod watches;
 
 use std::sync::Arc;
 
-use futures_util::stream::{Stream, StreamExt};
+use futures_util::stream::Stream;
 use leasehold_consensus::runtime;
 use leasehold_proto::v1;
 use tokio::sync::mpsc;
@@ -25,7 +26,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
-use self::stream::StreamTask;
 use crate::accept::call_limits::CallPermit;
 use crate::auth::ClientContext;
 use crate::calls::CallHandler;
@@ -45,11 +45,6 @@ pub(crate) fn serve_stream(
     stop: CancellationToken,
 ) -> ResponseStream {
     let (sender, responses) = mpsc::channel(QUEUED_MESSAGES_MAX);
-    runtime::spawn(async move {
-        let mut task = StreamTask::new(calls, client, permit);
-        let mut requests = requests.fuse();
-        task.run(&mut requests, sender, stop).await;
-        task.finish(requests).await;
-    });
+    runtime::spawn(stream::serve(calls, client, permit, requests, sender, stop));
     ReceiverStream::new(responses)
 }

@@ -58,7 +58,7 @@ pub(super) async fn execute(
         Request::GetSession(message) => calls.get_session(message, time, client).await.map(Body::GetSession),
         Request::ListSessions(message) => calls.list_sessions(message, time, client).await.map(Body::ListSessions),
         Request::Acquire(_) | Request::Release(_) | Request::Watch(_) | Request::StopWatch(_) => {
-            unreachable!("the stream's task handles these itself")
+            unreachable!("the adapter handles these itself")
         }
     };
     let is_large = may_be_large && body.is_ok();

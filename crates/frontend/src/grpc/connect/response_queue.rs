@@ -12,10 +12,7 @@ use prost::Message;
 
 use crate::calls::{CallHandler, CancelGuard};
 use crate::error::{CallError, status};
-
-/// Bytes of large responses that a stream may buffer even when the node-wide limit is reached, so that slow readers do
-/// not penalize other clients.
-const FAIR_SHARE_BYTES: usize = 64 << 10;
+use crate::multiplexer::FAIR_SHARE_BYTES;
 
 /// The response to a finished operation. Dropping it before it is sent releases any locks that were acquired. The
 /// default is the response to a ping.

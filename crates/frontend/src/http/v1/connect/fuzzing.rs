@@ -8,6 +8,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocket};
 use super::message::{self, Operation, ResponseBuffer};
 use super::task;
 use crate::http::v1::error::HttpError;
+use crate::multiplexer::RequestKind;
 use crate::validate;
 
 /// A fake socket that reads from the fuzz input and discards writes.
@@ -38,7 +39,8 @@ pub(crate) fn fuzz_messages(data: &[u8]) -> bool {
     while let Ok(message) = socket.read() {
         for request in message::parse_requests(&message.into_data()).unwrap_or_default() {
             let n = request.id;
-            match request.into_operation().map_or(Ok(()), |(_, operation)| operation.and_then(validate_operation)) {
+            let is_ping = request.kind() == RequestKind::Ping;
+            match if is_ping { Ok(()) } else { request.into_operation().1.and_then(validate_operation) } {
                 Ok(()) => has_valid = true,
                 Err(error) => responses.push_error(n, &error),
             }

@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use crate::http::v1::body;
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{parse_end_hold_request, parse_hold_request};
+use crate::multiplexer::RequestKind;
 
 /// No further responses are added to a message once it reaches this size. Its last response may take it over the limit.
 const MESSAGE_TARGET_BYTES: usize = 256 * 1024;
@@ -46,15 +47,19 @@ pub(super) fn parse_requests(message: &[u8]) -> Result<Vec<Request>, serde_json:
 }
 
 impl Request {
-    pub(super) fn is_release(&self) -> bool {
-        matches!(self.call, CallName::Release)
+    pub(super) fn kind(&self) -> RequestKind {
+        match self.call {
+            CallName::Ping => RequestKind::Ping,
+            CallName::Release => RequestKind::Release,
+            CallName::Hold | CallName::Unknown => RequestKind::Other,
+        }
     }
 
-    /// Parses the body. Returns the call's metric label and the operation, or `None` for a ping.
-    pub(super) fn into_operation(self) -> Option<(&'static str, Result<Operation, HttpError>)> {
+    /// Parses the body of a request that is not a ping. Returns the call's metric label and the operation.
+    pub(super) fn into_operation(self) -> (&'static str, Result<Operation, HttpError>) {
         let fields = || body::parse(self.body.as_deref().map_or("", RawValue::get).as_bytes());
-        Some(match self.call {
-            CallName::Ping => return None,
+        match self.call {
+            CallName::Ping => unreachable!("the multiplexer responds to pings"),
             CallName::Hold => match fields().and_then(|fields| Ok(parse_hold_request(fields)?)) {
                 Ok(hold) if hold.wait_ms() > 0 => ("hold_wait", Ok(Operation::Hold(hold))),
                 hold => ("hold", hold.map(Operation::Hold)),
@@ -63,7 +68,7 @@ impl Request {
                 ("end_hold", fields().and_then(|fields| Ok(Operation::Release(parse_end_hold_request(fields)?))))
             }
             CallName::Unknown => ("unknown", Err(HttpError::UnknownOperation)),
-        })
+        }
     }
 }
 

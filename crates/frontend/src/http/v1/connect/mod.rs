@@ -1,9 +1,11 @@
 //! `/v1/connect`: a WebSocket that carries `hold` and `release` calls for any number of holds (leases that a client
 //! acquires and renews by repeating one call; see docs/reference/http.md).
 //!
-//! This file implements the handshake, [`message`] defines the format, and [`task`] serves an open connection. Holds
-//! are not tied to a connection, so nothing is cleaned up when it closes.
+//! This file implements the handshake, [`message`] defines the format, and [`task`] serves an open connection. It
+//! drives a [`crate::multiplexer`], for which [`adapter`] translates. Holds are not tied to a connection, so nothing is
+//! cleaned up when it closes.
 
+mod adapter;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod message;

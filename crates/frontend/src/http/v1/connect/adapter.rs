@@ -1,0 +1,189 @@
+//! Translates the requests of a WebSocket into calls, and their results into JSON.
+
+use std::sync::Arc;
+
+use axum::http::StatusCode;
+use leasehold_consensus::Completion;
+use leasehold_platform::random;
+use leasehold_proto::v1;
+use leasehold_proto::v1::hold_response::State;
+use rand::Rng;
+
+use super::message::{Operation, Request, ResponseBuffer};
+use crate::auth::ClientContext;
+use crate::calls::{CallHandler, CallTimer, CallTiming, HoldContext, end_hold_response};
+use crate::error::{CallError, CallResult};
+use crate::http::v1::error::HttpError;
+use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
+use crate::multiplexer::{Adapter, Multiplexer, RequestKind};
+use crate::quota::SharePermit;
+
+/// Number of long polls on a connection above which new ones are shortened by a random amount. Otherwise thousands of
+/// polls that started together would also time out and be resent together, which would delay lock handovers.
+const LONG_POLL_JITTER_THRESHOLD: usize = 100;
+
+/// A request that submits a single command.
+pub(super) struct SingleCommandRequest {
+    id: u64,
+    timer: CallTimer,
+    /// `None` for a release.
+    hold: Option<HoldContext>,
+}
+
+pub(super) struct FinishedHold {
+    id: u64,
+    timer: CallTimer,
+    state: Result<State, CallError>,
+}
+
+pub(super) struct WebSocketAdapter {
+    pub(super) responses: ResponseBuffer,
+}
+
+impl Adapter for WebSocketAdapter {
+    type Request = Request;
+    type Command = SingleCommandRequest;
+    type Output = FinishedHold;
+
+    fn new(_: &Arc<CallHandler>) -> Self {
+        Self { responses: ResponseBuffer::default() }
+    }
+
+    fn kind(request: &Request) -> RequestKind {
+        request.kind()
+    }
+
+    fn start(&mut self, multiplexer: &mut Multiplexer<Self>, request: Request, time: CallTiming) {
+        let Multiplexer { calls, client, .. } = &*multiplexer;
+        let id = request.id;
+        let (name, operation) = request.into_operation();
+        client.count_if_anonymous();
+        let timer = CallTimer::with_start_time(time.started_at(), client.api, name);
+        match operation {
+            Ok(Operation::Hold(message)) => self.start_hold(multiplexer, id, timer, message, time),
+            Ok(Operation::Release(message)) => match calls.validate_end_hold(&message, client) {
+                Ok(end) => multiplexer.submit_release(SingleCommandRequest { id, timer, hold: None }, end, time),
+                Err(error) => self.fail_request(id, timer, client, &error.into()),
+            },
+            Err(error) => self.fail_request(id, timer, client, &error),
+        }
+    }
+
+    fn respond_to_command(&mut self, multiplexer: &mut Multiplexer<Self>, completion: Completion<Self::Command>) {
+        let (SingleCommandRequest { id, timer, hold }, submitted) = completion;
+        let Multiplexer { calls, client, .. } = &*multiplexer;
+        if let Some(hold) = hold {
+            if hold.may_be_anonymous(&submitted, client) {
+                let (calls, client) = (Arc::clone(calls), *client);
+                let future = async move {
+                    let time = CallTiming::start(None, calls.options());
+                    let renewed = calls.renew_anonymous_hold(&hold, submitted, time, &client).await;
+                    FinishedHold { id, timer, state: calls.hold_state(&hold, renewed, &client) }
+                };
+                return multiplexer.push_future(false, Box::pin(future));
+            }
+            let state = calls.hold_state(&hold, submitted, client);
+            return self.respond_to_future(client, FinishedHold { id, timer, state });
+        }
+        match end_hold_response(submitted) {
+            Ok(ended) => {
+                timer.finish_with_label("ok");
+                self.responses.push(id, StatusCode::OK, &ReleaseJson::from(ended));
+            }
+            Err(error) => self.fail_request(id, timer, client, &error.into()),
+        }
+    }
+
+    fn respond_to_future(&mut self, client: &ClientContext, FinishedHold { id, timer, state }: FinishedHold) {
+        match state {
+            Ok(state) => {
+                timer.finish_with_label(result_label(&state));
+                self.responses.push(id, StatusCode::OK, &HoldJson::from(&state));
+            }
+            Err(error) => self.fail_request(id, timer, client, &error.into()),
+        }
+    }
+
+    fn respond_to_ping(&mut self, ping: Request, result: CallResult<()>) {
+        match result {
+            Ok(()) => self.responses.push(ping.id, StatusCode::OK, &serde_json::Map::new()),
+            Err(error) => self.responses.push_error(ping.id, &error.into()),
+        }
+    }
+
+    /// All responses are written before the next message is read.
+    fn unsent_count(&self) -> usize {
+        0
+    }
+
+    /// A hold needs no cleanup, so its outcome does not matter after a disconnect.
+    fn outlives_connection(command: &Self::Command) -> bool {
+        command.hold.is_none()
+    }
+
+    fn abandon(_: Completion<Self::Command>) {}
+}
+
+impl WebSocketAdapter {
+    fn start_hold(
+        &mut self,
+        multiplexer: &mut Multiplexer<Self>,
+        id: u64,
+        timer: CallTimer,
+        mut message: v1::HoldRequest,
+        time: CallTiming,
+    ) {
+        let Multiplexer { calls, client, .. } = &*multiplexer;
+        if multiplexer.wait_count() > LONG_POLL_JITTER_THRESHOLD {
+            message.wait_ms = message.wait_ms.map(|wait_ms| wait_ms - random::rng().random_range(0..=wait_ms / 2));
+        }
+        let validated = admit_long_poll(multiplexer, &mut message).and_then(|share| {
+            let is_long_poll = message.wait_ms() > 0;
+            Ok((share, is_long_poll, calls.validate_hold(message, client)?))
+        });
+        let (share, is_long_poll, hold) = match validated {
+            Ok(validated) => validated,
+            Err(error) => return self.fail_request(id, timer, client, &error.into()),
+        };
+        if hold.is_single_command() {
+            let (operation, pending) = hold.into_command();
+            return multiplexer.submit(SingleCommandRequest { id, timer, hold: Some(pending) }, operation, time);
+        }
+        let (calls, client) = (Arc::clone(calls), *client);
+        let future = async move {
+            let _share = share;
+            FinishedHold { id, timer, state: calls.run_hold(hold, time, client).await }
+        };
+        multiplexer.push_future(is_long_poll, Box::pin(future));
+    }
+
+    fn fail_request(&mut self, id: u64, call: CallTimer, client: &ClientContext, error: &HttpError) {
+        error.record_failure(call, client);
+        self.responses.push_error(id, error);
+    }
+}
+
+/// Applies the limits on long polls. At a limit, a waiter's request is rejected, whereas a holder's renewal is
+/// changed to return without waiting.
+fn admit_long_poll(
+    multiplexer: &Multiplexer<WebSocketAdapter>,
+    message: &mut v1::HoldRequest,
+) -> Result<Option<SharePermit>, CallError> {
+    if message.wait_ms() == 0 {
+        return Ok(None);
+    }
+    let Multiplexer { calls, client, .. } = multiplexer;
+    // Allow twice the limit, because a client resends an overdue request while the original is still waiting.
+    let max = calls.options().stream_waits_max;
+    let has_capacity = multiplexer.wait_count() < max.saturating_mul(2);
+    if message.token == 0 {
+        let limit_error = CallError::LimitReached { limit: "stream_waits_max", max };
+        return if has_capacity { Ok(None) } else { Err(limit_error) };
+    }
+    let quota_class = calls.quota_class(client.principal);
+    let share = calls.quotas.wait_shares.try_acquire(quota_class).ok().filter(|_| has_capacity);
+    if share.is_none() {
+        message.wait_ms = Some(0);
+    }
+    Ok(share)
+}
