@@ -139,6 +139,44 @@ async fn release_is_executed_on_every_api_after_a_close_or_a_reset() {
     }
 }
 
+/// With room for one call, the releases of a message wait in the queue. Each waits for the slow follower to catch up,
+/// so that together they outlast the second for which the node ignores a WebSocket's failed writes.
+#[tokio::test]
+async fn queued_releases_are_executed_after_a_disconnect() {
+    const RELEASES: usize = 200;
+    let nodes = ThreeNodeCluster::start(FrontendOptions { stream_operations_max: 1, ..Default::default() }).await;
+    let (leader, follower) = (&nodes.leader.server, &nodes.follower.server);
+    leader.grant_access("admin", TOKEN, Role::Admin, &["default"]).await;
+    follower.get_lock("a").await;
+    nodes.follower.link.send_replace(LinkState::Slow);
+    let holders = |number: u64| leader.node.state().get_lock("default", &number.to_string()).map(|lock| lock.holders);
+    let mut next_numbers = 1..;
+    for api in ["websocket", "stream"] {
+        let numbers: Vec<u64> = next_numbers.by_ref().take(RELEASES).collect();
+        for &number in &numbers {
+            call_ok(leader, "hold", hold_body(number, &number.to_string())).await;
+        }
+        // The first response shows that the whole message has arrived.
+        if api == "websocket" {
+            let header = format!("authorization: Bearer {TOKEN}\r\n");
+            let mut socket = WebSocketClient::open_with_headers(follower, &header).await.unwrap();
+            socket.send(numbers.iter().map(|&number| (number, "release", json!({"id": hold_id(number)})))).await;
+            socket.read_responses(1).await;
+        } else {
+            let release = |&id: &u64| {
+                let release = release_request(&id.to_string(), holders(id).unwrap()[0].token.0);
+                v1::Operation { id, operation: Some(Operation::Release(release)), timeout_ms: 0 }
+            };
+            let requests = tokio_stream::once(v1::ConnectRequest { operations: numbers.iter().map(release).collect() });
+            let mut responses = follower.lock_client().connect(with_token(requests)).await.unwrap().into_inner();
+            responses.message().await.unwrap();
+        }
+        let is_free = |&number: &u64| holders(number).is_none_or(|holders| holders.is_empty());
+        assert!(!numbers.iter().all(is_free), "{api}: releases are still queued");
+        eventually(&format!("released: {api}"), || numbers.iter().all(is_free)).await;
+    }
+}
+
 #[tokio::test]
 async fn acquire_that_arrives_with_the_end_of_its_connection_is_dropped() {
     let server = Server::start().await;

@@ -27,6 +27,7 @@ mod log_capture;
 mod metrics;
 mod modes;
 mod monitoring;
+mod multiplexer;
 mod mutex;
 mod no_leader;
 mod operators;

@@ -63,7 +63,7 @@ impl WebSocketClient {
     }
 
     /// Reads at least `count` responses and returns them by request number.
-    async fn read_responses(&mut self, count: usize) -> BTreeMap<u64, Value> {
+    pub(crate) async fn read_responses(&mut self, count: usize) -> BTreeMap<u64, Value> {
         let mut responses = BTreeMap::new();
         while responses.len() < count {
             let message = self.read_message().await;
