@@ -1,6 +1,6 @@
 //! One node of a local cluster: its ports, its command line and its process.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, OpenOptions};
 use std::io::{self, PipeWriter};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -70,6 +70,8 @@ impl NodeAddresses {
 pub struct LocalNode {
     pub id: u64,
     pub program: PathBuf,
+    /// A command that replaces itself with the program that follows it, such as `nsenter`. Usually empty.
+    pub wrapper: Vec<String>,
     pub data_dir: PathBuf,
     pub log_path: PathBuf,
     /// If set, the log goes here instead of to `log_path`.
@@ -93,6 +95,7 @@ impl LocalNode {
         let mut node = Self {
             id,
             program: program.to_owned(),
+            wrapper: Vec::new(),
             data_dir: dir.join(format!("node-{id}")),
             log_path: dir.join(format!("node-{id}.log")),
             log_pipe: None,
@@ -147,7 +150,9 @@ impl LocalNode {
             Some(pipe) => pipe.try_clone()?.into(),
             None => OpenOptions::new().create(true).append(true).open(&self.log_path)?.into(),
         };
-        let mut command = Command::new(&self.program);
+        let words: Vec<&OsStr> = self.wrapper.iter().map(AsRef::as_ref).chain([self.program.as_ref()]).collect();
+        let mut command = Command::new(words[0]);
+        command.args(&words[1..]);
         for name in leasehold_variables().filter(|name| !INHERITED_VARIABLES.iter().any(|kept| name == kept)) {
             command.env_remove(name);
         }

@@ -14,7 +14,7 @@ use super::fault::NemesisFault;
 use super::print_progress;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A run that takes longer is considered hung. It receives SIGTERM so that it can clean up.
+/// A run that takes longer is considered hung. It is terminated.
 const RUN_TIMEOUT: Duration = Duration::from_secs(240);
 
 #[derive(Debug, Clone)]

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, bail};
+use leasehold_testkit::disk::check_disk_support;
 
 use super::fault::{Capability, NemesisFault};
 use super::print_progress;
+use super::target::Target;
 
 /// If this variable is `1`, an unsupported fault is an error instead of being skipped.
 pub const STRICT_ENV_VAR: &str = "LEASEHOLD_NEMESIS_REQUIRED";
@@ -21,29 +23,25 @@ pub struct Capabilities {
 }
 
 impl Capabilities {
-    /// Probes all capabilities that do not depend on the target.
+    /// Probes the capabilities of this machine and of `target`.
     #[must_use]
-    pub fn probe() -> Self {
+    pub fn probe(target: &Target) -> Self {
         let mut capabilities = Self { faketime_library: find_faketime_library(), ..Self::default() };
         let duplication_script = output_rule_script("ip daddr 127.0.0.1 dup to 127.0.0.1 device lo");
         let rate_limit_script = "tc qdisc add dev lo root tbf rate 1mbit burst 10kb latency 50ms";
         let probes = [
-            (Capability::NetworkNamespaces, succeeds_in_netns("nft add table inet t && nsenter --version && ip -V")),
+            (Capability::PacketFilter, succeeds_in_netns("nft add table inet t")),
             (Capability::PacketDuplication, succeeds_in_netns(&duplication_script)),
-            (Capability::Nat, succeeds_in_netns(&nat_rule_script())),
             (Capability::RateLimit, succeeds_in_netns(rate_limit_script)),
             (Capability::TrafficClasses, succeeds_in_netns(&traffic_class_script())),
             (Capability::TimeNamespaces, command_succeeds("unshare", &["--time", "--monotonic", "1000", "true"])),
-            (Capability::ProcessLimits, command_succeeds("prlimit", &["--version"])),
             (Capability::FakeTime, capabilities.faketime_library.is_some()),
+            (Capability::PowerCuts, check_disk_support().is_ok()),
+            (Capability::Failpoints, target.has_failpoints()),
+            (Capability::FormatLevels, true),
         ];
         capabilities.available.extend(probes.into_iter().filter(|(_, works)| *works).map(|(capability, _)| capability));
         capabilities
-    }
-
-    /// Adds a capability provided by the target or by another module.
-    pub fn add(&mut self, capability: Capability) {
-        self.available.insert(capability);
     }
 
     pub fn remove(&mut self, capability: Capability) {
@@ -103,11 +101,6 @@ fn succeeds_in_netns(script: &str) -> bool {
 
 fn output_rule_script(rule: &str) -> String {
     format!("nft 'add table ip t; add chain ip t c {{ type filter hook output priority 0; }}; add rule ip t c {rule}'")
-}
-
-fn nat_rule_script() -> String {
-    let rule = "ip daddr 10.0.0.1 tcp dport 1 dnat to 127.0.0.1:5";
-    format!("nft 'add table ip t; add chain ip t c {{ type nat hook output priority -100; }}; add rule ip t c {rule}'")
 }
 
 /// Returns a script that sets up HTB classes and a packet filter rule that selects one of them.

@@ -16,6 +16,7 @@ use serde::Serialize;
 use tokio::sync::mpsc::Sender;
 
 use super::cpu_contention::AdaptiveDeadline;
+use super::net::Host;
 use super::principals;
 
 /// Size of the worker id range reserved for each client. Each restart of its process uses new ids from the range.
@@ -60,7 +61,6 @@ pub enum WorkloadKind {
 #[derive(Debug)]
 pub struct ClientProcess {
     number: u32,
-    command_prefix: Vec<String>,
     settings: ClientSettings,
     child: Option<Child>,
     stdin: Option<ChildStdin>,
@@ -74,10 +74,9 @@ pub struct ClientProcess {
 impl ClientProcess {
     /// Creates the handle without starting the process.
     #[must_use]
-    pub fn new(number: u32, command_prefix: Vec<String>, settings: ClientSettings, events: Sender<PhaseEvent>) -> Self {
+    pub fn new(number: u32, settings: ClientSettings, events: Sender<PhaseEvent>) -> Self {
         Self {
             number,
-            command_prefix,
             settings,
             child: None,
             stdin: None,
@@ -120,8 +119,7 @@ impl ClientProcess {
         self.incarnation += 1;
         self.grants_before_restart = self.grant_count();
         self.grant_count = Arc::default();
-        let mut argv = self.command_prefix.clone();
-        argv.extend(["setpriv", "--pdeathsig", "KILL"].map(str::to_owned));
+        let mut argv = Host::Client(self.number).command_prefix();
         argv.push(std::env::current_exe()?.display().to_string());
         argv.push("client".to_owned());
         for (name, value) in [

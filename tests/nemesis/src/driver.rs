@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::cluster::last_lines;
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::client::PhaseEvent;
 use super::fault::{FaultScope, VictimRole};
 use super::injection::{OngoingFault, Victim, choose_victim};
-use super::node::describe_exit;
+use super::node::log_tail;
 use super::plan::{FaultPlan, FaultStep};
 use super::print_progress;
 use super::testbed::Testbed;
@@ -28,8 +27,6 @@ const STALL_THRESHOLD: Duration = Duration::from_millis(400);
 const TOLERATED_VIOLATIONS_MAX: usize = 2;
 /// Interval between progress messages during a long run.
 const PROGRESS_REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// Number of lines of a node's output that a violation includes.
-pub(super) const LOG_TAIL_LINES: usize = 15;
 
 /// A fault that was injected and healed.
 #[derive(Debug, Clone)]
@@ -200,10 +197,9 @@ impl<'a> Driver<'a> {
             if is_under_fault {
                 continue;
             }
-            if let Some(status) = self.testbed.node(id).try_wait()? {
-                let output = last_lines(&self.testbed.node(id).log_tail()?, LOG_TAIL_LINES);
-                let exit = describe_exit(status);
-                self.outcome.violations.push(format!("node {id} ended by itself: {exit}:\n{output}"));
+            if let Some(status) = self.testbed.node(id).poll_exit() {
+                let output = log_tail(self.testbed.node(id));
+                self.outcome.violations.push(format!("node {id} ended by itself: {status}:\n{output}"));
                 if self.outcome.violations.len() <= TOLERATED_VIOLATIONS_MAX {
                     self.testbed.start_node(id)?;
                 }
@@ -214,7 +210,7 @@ impl<'a> Driver<'a> {
                 && let Some(status) = client.try_wait()?
             {
                 let number = client.number();
-                self.outcome.violations.push(format!("client {number} ended by itself: {}", describe_exit(status)));
+                self.outcome.violations.push(format!("client {number} ended by itself: {status}"));
                 client.kill()?;
                 client.start()?;
             }

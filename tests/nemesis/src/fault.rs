@@ -88,12 +88,10 @@ pub enum VictimRole {
 /// A feature of the machine or the target that a fault requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Capability {
-    /// Network namespaces and packet filtering.
-    NetworkNamespaces,
+    /// nftables.
+    PacketFilter,
     /// The packet filter's `dup` statement.
     PacketDuplication,
-    /// Address translation in the packet filter, used to redirect queries to the mock DNS servers.
-    Nat,
     /// Rate limiting on a network interface.
     RateLimit,
     /// Multiple queues per interface, each with its own rate.
@@ -102,18 +100,12 @@ pub enum Capability {
     FakeTime,
     /// Per-process offsets for the monotonic clock.
     TimeNamespaces,
-    /// The `prlimit` tool.
-    ProcessLimits,
     /// File systems that can discard unsynced writes.
     PowerCuts,
     /// A binary built with failpoints.
     Failpoints,
-    /// A binary whose clock can be controlled by tests.
-    TestClock,
     /// A format level that an operator can raise.
     FormatLevels,
-    /// Nodes that address each other by hostname, and DNS servers that can be replaced.
-    Dns,
 }
 
 impl NemesisFault {
@@ -180,6 +172,9 @@ impl NemesisFault {
             | Self::StarvedCpu
             | Self::ConnectionFlood
             | Self::RollingRestart
+            | Self::SlowNames
+            | Self::ClockRate
+            | Self::FewDescriptors
             | Self::Wiped => &[],
             Self::LevelRaise => &[Capability::FormatLevels],
             Self::CutFromPeers
@@ -189,15 +184,12 @@ impl NemesisFault {
             | Self::Bridge
             | Self::OneNodeOnly
             | Self::Loss
-            | Self::Resets => &[Capability::NetworkNamespaces],
-            Self::Duplicates => &[Capability::NetworkNamespaces, Capability::PacketDuplication],
-            Self::Reorder => &[Capability::NetworkNamespaces, Capability::TrafficClasses],
-            Self::SlowLink => &[Capability::NetworkNamespaces, Capability::RateLimit],
-            Self::SlowNames => &[Capability::NetworkNamespaces, Capability::Nat, Capability::Dns],
-            Self::WallClock | Self::WallStrobe => &[Capability::FakeTime, Capability::TestClock],
+            | Self::Resets => &[Capability::PacketFilter],
+            Self::Duplicates => &[Capability::PacketFilter, Capability::PacketDuplication],
+            Self::Reorder => &[Capability::PacketFilter, Capability::TrafficClasses],
+            Self::SlowLink => &[Capability::PacketFilter, Capability::RateLimit],
+            Self::WallClock | Self::WallStrobe => &[Capability::FakeTime],
             Self::MonotonicOffset => &[Capability::TimeNamespaces],
-            Self::ClockRate => &[Capability::TestClock],
-            Self::FewDescriptors => &[Capability::ProcessLimits],
             Self::PowerCut => &[Capability::PowerCuts],
             Self::DiskPause => &[Capability::Failpoints],
         }
@@ -207,7 +199,8 @@ impl NemesisFault {
     #[must_use]
     pub fn scope(self) -> FaultScope {
         match self {
-            _ if self.required_capabilities().contains(&Capability::NetworkNamespaces) => FaultScope::Network,
+            Self::SlowNames => FaultScope::Network,
+            _ if self.required_capabilities().contains(&Capability::PacketFilter) => FaultScope::Network,
             Self::WallClock | Self::WallStrobe | Self::ClockRate => FaultScope::Clocks,
             Self::RollingRestart | Self::LevelRaise => FaultScope::Cluster,
             Self::ConnectionFlood => FaultScope::Ports,
@@ -242,26 +235,22 @@ impl Capability {
     /// Returns whether the capability belongs to the target rather than the machine.
     #[must_use]
     pub fn is_target_specific(self) -> bool {
-        matches!(self, Self::Failpoints | Self::TestClock | Self::FormatLevels | Self::Dns)
+        matches!(self, Self::Failpoints | Self::FormatLevels)
     }
 
     /// Describes what is needed for this capability.
     #[must_use]
     pub fn requirement(self) -> &'static str {
         match self {
-            Self::NetworkNamespaces => "root, `ip`, `nsenter` and `nft`, for network namespaces",
+            Self::PacketFilter => "`nft`",
             Self::PacketDuplication => "the packet filter's `dup` statement",
-            Self::Nat => "the packet filter's `dnat` statement",
             Self::RateLimit => "`tc` with tbf",
             Self::TrafficClasses => "`tc` with htb",
             Self::FakeTime => "libfaketime (Debian package faketime)",
             Self::TimeNamespaces => "root and `unshare --time`",
-            Self::ProcessLimits => "`prlimit`",
             Self::PowerCuts => "loop-mounted ext4 that can be shut down without a flush",
             Self::Failpoints => "a binary built with failpoints",
-            Self::TestClock => "a binary with --test-clock",
             Self::FormatLevels => "a workload without access tokens",
-            Self::Dns => "a name server with an IPv4 address",
         }
     }
 }

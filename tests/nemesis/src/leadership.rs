@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use leasehold_local_cluster::LocalNode;
+use leasehold_proto::v1::StatusResponse;
 use leasehold_testkit::clock::Moment;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::target::{NodeSpec, NodeStatus, Target};
+use super::target::Target;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Status samples older than this are ignored.
@@ -45,15 +47,16 @@ pub struct LeaderMonitor {
 impl LeaderMonitor {
     /// Starts polling all nodes.
     #[must_use]
-    pub fn start(target: &Arc<Target>, nodes: &[NodeSpec]) -> Self {
+    pub fn start(target: &Arc<Target>, nodes: &[LocalNode]) -> Self {
         let observations = Arc::<Mutex<LeaderObservations>>::default();
         let mut pollers = JoinSet::new();
-        for node in nodes.iter().cloned() {
+        for node in nodes {
+            let (id, address) = (node.id, node.addresses.client.clone());
             let (target, observations) = (target.clone(), observations.clone());
             pollers.spawn(async move {
                 loop {
-                    if let Some(NodeStatus { term, leader, .. }) = target.status(&node).await {
-                        record_sample(&observations, node.id, StatusSample { sampled_at: Moment::now(), term, leader });
+                    if let Some(StatusResponse { term, leader, .. }) = target.status(&address).await {
+                        record_sample(&observations, id, StatusSample { sampled_at: Moment::now(), term, leader });
                     }
                     sleep(POLL_INTERVAL).await;
                 }

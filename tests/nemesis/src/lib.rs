@@ -29,7 +29,7 @@ pub mod injection;
 pub mod leadership;
 mod load;
 pub mod net;
-pub mod node;
+mod node;
 mod observer;
 mod panics;
 pub mod plan;

@@ -11,8 +11,6 @@ use leasehold_platform::token::AccessToken;
 use leasehold_testkit::access_changes::{change_access_with_retry, grant_access_change};
 use tokio::time::sleep;
 
-use super::target::{NodeSpec, Target};
-
 /// Number of the client whose access is revoked.
 const REVOKED_CLIENT: u32 = 1;
 /// Time until the revoked client regains access.
@@ -56,9 +54,7 @@ pub(super) fn client_auth_args(dir: &Path, client: u32) -> Vec<String> {
 
 impl ClientPrincipals {
     /// Grants access to every client, then makes the cluster require access tokens.
-    pub(super) async fn provision(target: &Target, nodes: &[NodeSpec], dir: &Path, client_count: u32) -> Result<Self> {
-        let endpoints = nodes.iter().map(NodeSpec::client_address);
-        let operator_options = ClientOptions { dialer: target.dialer(), ..ClientOptions::new(endpoints) };
+    pub(super) async fn provision(operator_options: ClientOptions, dir: &Path, client_count: u32) -> Result<Self> {
         let principals = Self { operator_options, dir: dir.to_owned(), client_count };
         for client in 1..=principals.client_count {
             principals.grant_access(client).await?;

@@ -8,7 +8,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use leasehold_testkit::checker::Invariant;
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::disk;
 use leasehold_testkit::phase::PhaseTimeline;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -49,8 +48,8 @@ pub struct RunOptions {
     pub excessive_drift: bool,
     /// Whether the run passes only if a violation is found.
     pub expect_violation: bool,
-    /// Extra environment variables for the nodes.
-    pub environment: Vec<(String, String)>,
+    /// Extra environment variables for the nodes, each `NAME=VALUE`.
+    pub environment: Vec<String>,
     /// Number of nodes, up to [`NODES_MAX`]. It must be odd, so that two majorities can share a single node.
     pub nodes: u64,
     /// Number of client processes.
@@ -75,8 +74,8 @@ pub struct NemesisOutcome {
     pub matches_expectation: bool,
 }
 
-/// Performs a run. If network namespaces are used, the process must be in the driver's namespace. An interrupted run
-/// cleans up after itself.
+/// Performs a run. The process must have called [`enter_namespaces`](super::net::enter_namespaces). An interrupted run
+/// removes its disks.
 pub async fn run(target: Arc<Target>, capabilities: Capabilities, options: &RunOptions) -> Result<NemesisOutcome> {
     let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
     tokio::select! {
@@ -93,7 +92,7 @@ async fn run_to_completion(
     options: &RunOptions,
 ) -> Result<NemesisOutcome> {
     fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;
-    let plan = prepare_plan(&target, &mut capabilities, options)?;
+    let plan = prepare_plan(&mut capabilities, options)?;
     let setup_started = Moment::now();
     let mut testbed = Testbed::start(target, capabilities, options, &plan).await?;
     if options.excessive_drift {
@@ -163,12 +162,8 @@ pub(super) struct ReportInput<'a> {
     pub(super) coverage: &'a Coverage,
 }
 
-/// Determines the supported faults, reports the unsupported ones and generates the plan.
-fn prepare_plan(target: &Arc<Target>, capabilities: &mut Capabilities, options: &RunOptions) -> Result<FaultPlan> {
-    target.capabilities().into_iter().for_each(|capability| capabilities.add(capability));
-    if disk::check_disk_support().is_ok() {
-        capabilities.add(Capability::PowerCuts);
-    }
+/// Reports the unsupported faults and generates the plan.
+fn prepare_plan(capabilities: &mut Capabilities, options: &RunOptions) -> Result<FaultPlan> {
     if options.workload == WorkloadKind::Tokens {
         // Older format levels do not support access tokens.
         capabilities.remove(Capability::FormatLevels);

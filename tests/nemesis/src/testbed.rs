@@ -1,16 +1,17 @@
 //! The environment of a run: nodes, disks, network and clients. Dropping the testbed tears everything down.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::fs::{self, File};
+use std::io::Write;
 use std::ops::RangeInclusive;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use leasehold_client::{ClientOptions, Setting, SettingChange, SettingKind, TrackedPattern, change_setting};
 use leasehold_consensus::storage::LogArchive;
-use leasehold_testkit::cluster::free_port;
+use leasehold_local_cluster::{LocalNode, NodeAddresses};
 use leasehold_testkit::disk::Disk;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
@@ -18,14 +19,14 @@ use tokio::sync::mpsc;
 use super::capabilities::Capabilities;
 use super::client::{ClientProcess, ClientSettings, PhaseEvent, WorkloadKind};
 use super::cpu_contention::{AdaptiveDeadline, ContentionMonitor};
-use super::fault::{Capability, NemesisFault};
+use super::fault::Capability;
 use super::leadership::LeaderMonitor;
 use super::net::{Host, NemesisNetwork, node_hostname};
-use super::node::{LaunchWrapper, NodeProcess};
+use super::panics::START_MARKER;
 use super::plan::FaultPlan;
 use super::principals::ClientPrincipals;
 use super::run::RunOptions;
-use super::target::{LogRetention, NodeSpec, StartOptions, Target};
+use super::target::Target;
 
 /// Base size of a node's disk. `DISK_BYTES_PER_MINUTE` is added for each minute of the run.
 const DISK_BYTES_BASE: u64 = 192 << 20;
@@ -37,15 +38,26 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 /// Maximum offset between the nodes' monotonic clocks: one month.
 const MONOTONIC_OFFSET_S_MAX: u64 = 30 * 86_400;
+const CLIENT_PORT: u16 = 7_400;
+const PEER_PORT: u16 = 7_401;
+const HTTP_PORT: u16 = 7_402;
+/// Retains the log until the node compacts it by size.
+const FULL_LOG_CONFIG: &str = "[tuning]\nsnapshot-entries = 2000\nkeep-entries = 100000000\n";
+/// Takes frequent snapshots and retains very few entries.
+const SHORT_LOG_CONFIG: &str = "[tuning]\nsnapshot-entries = 200\nkeep-entries = 50\n";
+/// The extensions of the files beside a node's log from which `--test-clock` and libfaketime read its clock.
+const TEST_CLOCK_EXTENSION: &str = "clock";
+const FAKETIME_EXTENSION: &str = "wall";
+const LEVEL_MAX_FLAG: &str = "--level-max=";
 
 /// A running cluster with its clients.
 #[derive(Debug)]
 pub struct Testbed {
-    // Fields are dropped in declaration order, so processes exit before their disks and network are removed.
+    // Fields are dropped in declaration order, so processes exit before their disks are removed.
     /// Indexed by client number - 1.
     pub clients: Vec<ClientProcess>,
     /// Indexed by node id - 1.
-    pub nodes: Vec<NodeProcess>,
+    pub nodes: Vec<LocalNode>,
     /// One disk per node, or empty if the machine does not support loop-mounted disks.
     pub disks: Vec<Disk>,
     pub leader_monitor: LeaderMonitor,
@@ -56,6 +68,8 @@ pub struct Testbed {
     /// Keeps the entries that the nodes compact, because several checks replay the log from its start.
     pub(super) log_archive: LogArchive,
     pub network: NemesisNetwork,
+    /// Extra environment variables for the nodes, each `NAME=VALUE`.
+    environment: Vec<String>,
     pub target: Arc<Target>,
     pub capabilities: Capabilities,
     pub contention_monitor: ContentionMonitor,
@@ -73,15 +87,7 @@ impl Testbed {
     ) -> Result<Self> {
         let hosts: Vec<Host> =
             (1..=settings.nodes).map(Host::Node).chain((1..=settings.clients).map(Host::Client)).collect();
-        let mut network = if capabilities.has(Capability::NetworkNamespaces) {
-            NemesisNetwork::with_namespaces(&hosts)?
-        } else {
-            NemesisNetwork::loopback()
-        };
-        let has_dns = capabilities.supports(NemesisFault::SlowNames);
-        if has_dns {
-            network.start_dns_servers()?;
-        }
+        let network = NemesisNetwork::create(&hosts)?;
         let mut disks = Vec::new();
         if capabilities.has(Capability::PowerCuts) {
             let disk_bytes = DISK_BYTES_BASE + DISK_BYTES_PER_MINUTE * (settings.duration.as_secs() / 60);
@@ -89,11 +95,10 @@ impl Testbed {
                 disks.push(Disk::create(&settings.dir, &format!("n{id}"), disk_bytes)?);
             }
         }
-        let specs = node_specs(settings.nodes, &settings.dir, &network, has_dns, &disks)?;
-        let nodes = specs.iter().map(|spec| build_node(spec, settings, plan, &network, &capabilities));
-        let nodes = nodes.collect::<Result<_>>()?;
+        let nodes = (1..=settings.nodes).map(|id| build_node(id, &target, settings, plan, &disks));
+        let nodes: Vec<_> = nodes.collect::<Result<_>>()?;
         let (phase_sender, phase_events) = mpsc::channel(PHASE_EVENTS_MAX);
-        let endpoints: Vec<_> = specs.iter().map(|spec| format!("{}:{}", spec.hostname, spec.client_port)).collect();
+        let endpoints: Vec<_> = nodes.iter().map(|node| format!("{}:{CLIENT_PORT}", node_hostname(node.id))).collect();
         let client_settings = ClientSettings {
             endpoints: endpoints.join(","),
             workers: settings.workers,
@@ -103,12 +108,10 @@ impl Testbed {
             sends_duplicates: !plan.start_at_first_level,
             uses_access_tokens: settings.workload == WorkloadKind::Tokens,
         };
-        let client = |number| {
-            let prefix = network.command_prefix(Host::Client(number));
-            ClientProcess::new(number, prefix, client_settings.clone(), phase_sender.clone())
-        };
+        let client = |number| ClientProcess::new(number, client_settings.clone(), phase_sender.clone());
         let clients = (1..=settings.clients).map(client).collect();
-        let leader_monitor = LeaderMonitor::start(&target, &specs);
+        let leader_monitor = LeaderMonitor::start(&target, &nodes);
+        let operator = target.operator_options(&nodes);
         let contention_monitor = ContentionMonitor::start()?;
         let mut testbed = Self {
             clients,
@@ -119,27 +122,31 @@ impl Testbed {
             rejoining_nodes: BTreeSet::new(),
             log_archive: LogArchive::default(),
             network,
+            environment: settings.environment.clone(),
             target,
             capabilities,
             contention_monitor,
             phase_events,
         };
         for id in testbed.node_ids() {
+            testbed.set_clock(id, 0, 0)?;
+            testbed.set_wrapper(id, settings.seed.rotate_left(u32::try_from(id)? * 13));
             testbed.start_node(id)?;
         }
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
-        while let Err(error) = testbed.target.init(&specs).await {
+        // This fails while a node is still starting.
+        while let Err(error) = leasehold_client::init_cluster(&operator, None).await {
             ensure!(!deadline.has_expired(), "init keeps failing: {error:#}");
             tokio::time::sleep(POLL_INTERVAL).await;
         }
         let formed = testbed.wait_for_convergence(&deadline).await;
         ensure!(formed, "the cluster does not form within {:?}", deadline.effective_timeout());
         if !plan.start_at_first_level {
-            track_contended_locks(&testbed.target, &specs).await?;
+            track_contended_locks(&operator).await?;
         }
         if settings.workload == WorkloadKind::Tokens {
             let (dir, clients) = (&settings.dir, settings.clients);
-            testbed.principals = Some(ClientPrincipals::provision(&testbed.target, &specs, dir, clients).await?);
+            testbed.principals = Some(ClientPrincipals::provision(operator, dir, clients).await?);
         }
         testbed.clients.iter_mut().try_for_each(ClientProcess::start)?;
         let deadline = testbed.contention_monitor.deadline(STARTUP_TIMEOUT);
@@ -158,7 +165,7 @@ impl Testbed {
     /// # Panics
     ///
     /// Panics if there is no such node.
-    pub fn node(&mut self, id: u64) -> &mut NodeProcess {
+    pub fn node(&mut self, id: u64) -> &mut LocalNode {
         let index = usize::try_from(id).unwrap_or(usize::MAX).wrapping_sub(1);
         self.nodes.get_mut(index).unwrap_or_else(|| panic!("there is no node {id}"))
     }
@@ -173,13 +180,10 @@ impl Testbed {
     }
 
     pub fn start_node(&mut self, id: u64) -> Result<()> {
-        let target = self.target.clone();
-        self.node(id).start(&target)
-    }
-
-    #[must_use]
-    pub fn node_specs(&self) -> Vec<NodeSpec> {
-        self.nodes.iter().map(|node| node.spec.clone()).collect()
+        let node = self.node(id);
+        ensure!(node.pid().is_none(), "node {id} runs already");
+        writeln!(File::options().create(true).append(true).open(&node.log_path)?, "{START_MARKER}")?;
+        node.start().with_context(|| format!("cannot start node {id}"))
     }
 
     /// Archives the nodes' finished log segments. This is not a background task, because an open file would keep a
@@ -187,32 +191,39 @@ impl Testbed {
     pub(super) fn archive_logs(&mut self) {
         for node in &self.nodes {
             // A disk without power is read again on the next call. Verification reports any entry that is missing.
-            let _ = self.log_archive.add_finished_segments(&node.spec.log_dir());
+            let _ = self.log_archive.add_finished_segments(&log_dir(&node.data_dir));
         }
     }
 
     /// Sets a node's clock drift and wall clock offset.
     pub fn set_clock(&mut self, id: u64, rate_ppm: i64, wall_offset_s: i64) -> Result<()> {
-        let node = self.node(id);
-        if let Some(file) = &node.options.clock_file {
-            write_atomically(file, &format!("{rate_ppm} {wall_offset_s}\n"))?;
-        }
-        if let Some((_, file)) = &node.wrapper.faketime {
-            write_atomically(file, &format!("{wall_offset_s:+}\n"))?;
-        }
-        Ok(())
+        let log = &self.node(id).log_path;
+        write_atomically(&log.with_extension(TEST_CLOCK_EXTENSION), &format!("{rate_ppm} {wall_offset_s}\n"))?;
+        write_atomically(&log.with_extension(FAKETIME_EXTENSION), &format!("{wall_offset_s:+}\n"))
     }
 
-    /// Chooses a new monotonic clock offset for the node's next start.
-    pub fn randomize_monotonic_offset(&mut self, id: u64, seed: u64) {
-        let is_supported = self.capabilities.has(Capability::TimeNamespaces);
-        self.node(id).wrapper.monotonic_offset_s = is_supported.then(|| monotonic_offset_s(seed));
+    /// Makes the node start on its host, under libfaketime, and with a monotonic clock whose offset derives from `seed`.
+    /// The last two apply only if the machine supports them.
+    pub fn set_wrapper(&mut self, id: u64, seed: u64) {
+        let mut wrapper = Host::Node(id).command_prefix();
+        if self.capabilities.has(Capability::TimeNamespaces) {
+            let offset_s = (seed % MONOTONIC_OFFSET_S_MAX).to_string();
+            wrapper.extend(["unshare", "--time", "--monotonic", &offset_s, "--boottime", &offset_s].map(str::to_owned));
+        }
+        wrapper.push("env".into());
+        wrapper.extend(self.environment.clone());
+        if let Some(library) = &self.capabilities.faketime_library {
+            wrapper.push(format!("LD_PRELOAD={}", library.display()));
+            let file = self.node(id).log_path.with_extension(FAKETIME_EXTENSION);
+            wrapper.push(format!("FAKETIME_TIMESTAMP_FILE={}", file.display()));
+            wrapper.extend(["FAKETIME_CACHE_DURATION=1", "FAKETIME_DONT_FAKE_MONOTONIC=1"].map(str::to_owned));
+        }
+        self.node(id).wrapper = wrapper;
     }
 
     /// Waits until all nodes report the same leader and applied index. Returns `false` on timeout.
     pub async fn wait_for_convergence(&mut self, deadline: &AdaptiveDeadline) -> bool {
-        let specs = self.node_specs();
-        while !self.target.has_converged(&specs).await {
+        while !self.target.has_converged(&self.nodes).await {
             if deadline.has_expired() {
                 return false;
             }
@@ -237,26 +248,31 @@ impl Testbed {
     }
 
     /// Shuts down all nodes gracefully. Kills those that miss the deadline and returns their ids.
-    pub async fn terminate_nodes(&mut self, deadline: &AdaptiveDeadline) -> Result<Vec<u64>> {
-        for node in &mut self.nodes {
-            node.signal(Signal::TERM)?;
+    pub async fn terminate_nodes(&mut self, deadline: &AdaptiveDeadline) -> Vec<u64> {
+        for node in &self.nodes {
+            node.signal(Signal::TERM);
         }
         let mut timed_out = Vec::new();
         for node in &mut self.nodes {
-            while node.is_running() && node.try_wait()?.is_none() {
+            while node.pid().is_some() && node.poll_exit().is_none() {
                 if deadline.has_expired() {
-                    timed_out.push(node.spec.id);
-                    node.kill()?;
+                    timed_out.push(node.id);
+                    node.kill();
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
-        Ok(timed_out)
+        timed_out
     }
 }
 
-fn monotonic_offset_s(seed: u64) -> i64 {
-    i64::try_from(seed % MONOTONIC_OFFSET_S_MAX).unwrap_or(0)
+/// Lets the node support all format levels from its next start.
+pub(super) fn upgrade(node: &mut LocalNode) {
+    node.flags.retain(|flag| !flag.to_string_lossy().starts_with(LEVEL_MAX_FLAG));
+}
+
+pub(super) fn log_dir(data_dir: &Path) -> PathBuf {
+    data_dir.join("log")
 }
 
 /// Replaces the file by renaming, so that a concurrent reader sees either the old or the new content.
@@ -266,79 +282,34 @@ fn write_atomically(file: &Path, text: &str) -> Result<()> {
     Ok(fs::rename(partial, file)?)
 }
 
-/// Assigns the addresses of all nodes and creates their data directories, on `disks` if there are any.
-pub(crate) fn node_specs(
-    count: u64,
-    dir: &Path,
-    network: &NemesisNetwork,
-    has_dns: bool,
-    disks: &[Disk],
-) -> Result<Vec<NodeSpec>> {
-    let mut specs = Vec::new();
-    for id in 1..=count {
-        let has_namespace = network.namespace(Host::Node(id)).is_some();
-        let address = if has_namespace { Host::Node(id).address() } else { "127.0.0.1".to_owned() };
-        let port = |default_port| if has_namespace { Ok(default_port) } else { free_port() };
-        let disk = disks.get(usize::try_from(id - 1)?);
-        let data_dir = disk.map_or_else(|| dir.join(format!("node-{id}")), |disk| disk.path().join("data"));
-        fs::create_dir_all(&data_dir)?;
-        specs.push(NodeSpec {
-            id,
-            hostname: if has_dns { node_hostname(id) } else { address.clone() },
-            address,
-            client_port: port(7_400)?,
-            peer_port: port(7_401)?,
-            http_port: port(7_402)?,
-            data_dir,
-            peers: String::new(),
-            run_dir: dir.to_owned(),
-        });
+/// Creates a node with the addresses of its host, and with its data on its disk if there are `disks`.
+fn build_node(id: u64, target: &Target, settings: &RunOptions, plan: &FaultPlan, disks: &[Disk]) -> Result<LocalNode> {
+    let mut node = LocalNode::new(id, &target.binary, &settings.dir, None, false)?;
+    let [client, peer, http] =
+        [CLIENT_PORT, PEER_PORT, HTTP_PORT].map(|port| format!("{}:{port}", Host::Node(id).address()));
+    node.addresses = NodeAddresses { client, peer, http, redis: None };
+    let peers: Vec<_> = (1..=settings.nodes).map(|id| format!("{id}={}:{PEER_PORT}", node_hostname(id))).collect();
+    node.peers = peers.join(",");
+    if let Some(disk) = disks.get(usize::try_from(id - 1)?) {
+        node.data_dir = disk.path().join("data");
     }
-    let peer = |spec: &NodeSpec| format!("{}={}:{}", spec.id, spec.hostname, spec.peer_port);
-    let peers = specs.iter().map(peer).collect::<Vec<_>>().join(",");
-    for spec in &mut specs {
-        spec.peers.clone_from(&peers);
+    fs::create_dir_all(&node.data_dir)?;
+    let (config, clock) = (node.log_path.with_extension("toml"), node.log_path.with_extension(TEST_CLOCK_EXTENSION));
+    fs::write(&config, if plan.small_logs { SHORT_LOG_CONFIG } else { FULL_LOG_CONFIG })?;
+    node.flags =
+        vec!["--config".into(), config.into(), "--test-clock".into(), clock.into(), "--bootstrap=false".into()];
+    match &target.secret_file {
+        Some(file) => node.flags.extend(["--secret-file".into(), file.into()]),
+        None => node.flags.push("--insecure".into()),
     }
-    Ok(specs)
-}
-
-fn build_node(
-    spec: &NodeSpec,
-    settings: &RunOptions,
-    plan: &FaultPlan,
-    network: &NemesisNetwork,
-    capabilities: &Capabilities,
-) -> Result<NodeProcess> {
-    let file = |extension: &str| settings.dir.join(format!("node-{}.{extension}", spec.id));
-    let log_retention = if plan.small_logs { LogRetention::Short } else { LogRetention::Full };
     let level_max = plan.start_at_first_level.then_some(1);
-    let mut options = StartOptions { level_max, log_retention, ..StartOptions::default() };
-    if capabilities.has(Capability::TestClock) {
-        let clock = file("clock");
-        fs::write(&clock, "0 0\n")?;
-        options.clock_file = Some(clock);
-    }
-    let mut wrapper = LaunchWrapper {
-        netns_prefix: network.command_prefix(Host::Node(spec.id)),
-        environment: settings.environment.clone(),
-        ..LaunchWrapper::default()
-    };
-    if let Some(library) = capabilities.faketime_library.as_ref().filter(|_| capabilities.has(Capability::TestClock)) {
-        let wall = file("wall");
-        fs::write(&wall, "+0\n")?;
-        wrapper.faketime = Some((library.clone(), wall));
-    }
-    if capabilities.has(Capability::TimeNamespaces) {
-        wrapper.monotonic_offset_s = Some(monotonic_offset_s(settings.seed.rotate_left(u32::try_from(spec.id)? * 13)));
-    }
-    Ok(NodeProcess::new(spec.clone(), options, wrapper))
+    node.flags.extend(level_max.map(|level: u32| format!("{LEVEL_MAX_FLAG}{level}").into()));
+    Ok(node)
 }
 
 /// Makes lock histories and the replicated wall clock part of the state that the nodes must agree on.
-async fn track_contended_locks(target: &Target, nodes: &[NodeSpec]) -> Result<()> {
-    let endpoints = nodes.iter().map(NodeSpec::client_address);
-    let options = ClientOptions { dialer: target.dialer(), ..ClientOptions::new(endpoints) };
+async fn track_contended_locks(operator: &ClientOptions) -> Result<()> {
     let pattern = TrackedPattern { namespace: "default".into(), pattern: "lock-*".into(), ..TrackedPattern::default() };
-    change_setting(&options, SettingChange::Set(Setting { kind: Some(SettingKind::Tracked(pattern)) })).await?;
+    change_setting(operator, SettingChange::Set(Setting { kind: Some(SettingKind::Tracked(pattern)) })).await?;
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::BufReader;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -11,7 +11,7 @@ use leasehold_testkit::checker::{
     CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_fencing, check_progress,
 };
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::cluster::last_lines;
+use leasehold_testkit::cluster::dump_raft_log;
 use leasehold_testkit::dump::NodeLog;
 use leasehold_testkit::history::{self, History, Journal};
 use leasehold_testkit::phase::{Phase, PhaseTimeline};
@@ -19,13 +19,12 @@ use leasehold_testkit::phase::{Phase, PhaseTimeline};
 use super::client::ClientProcess;
 use super::coverage::{Coverage, CoverageCell};
 use super::cpu_contention::AdaptiveDeadline;
-use super::driver::{CompletedFault, LOG_TAIL_LINES, PlanOutcome};
+use super::driver::{CompletedFault, PlanOutcome};
 use super::injection::Victim;
-use super::node::clear_dir;
+use super::node::{clear_dir, log_tail};
 use super::panics::find_unhandled_panics;
 use super::run::{NODES_MAX, RunOptions};
-use super::target::NodeSpec;
-use super::testbed::Testbed;
+use super::testbed::{Testbed, log_dir};
 use super::{resource, to_millis};
 
 /// Number of new grants that each client process needs to show that the cluster is available.
@@ -78,18 +77,18 @@ pub(super) async fn verify_run(
             time_limit.min(converged_at.duration_since(deadline.started_at()).saturating_sub(Duration::from_millis(1)));
     }
     let shutdown_deadline = testbed.contention_monitor.deadline(SHUTDOWN_TIMEOUT);
-    for id in testbed.terminate_nodes(&shutdown_deadline).await? {
-        let output = last_lines(&testbed.node(id).log_tail()?, LOG_TAIL_LINES);
+    for id in testbed.terminate_nodes(&shutdown_deadline).await {
+        let output = log_tail(testbed.node(id));
         let timeout = shutdown_deadline.effective_timeout();
         violations.push(format!("node {id} did not end within {timeout:?} of SIGTERM:\n{output}"));
     }
     violations.extend(find_unhandled_panics(&options.dir)?);
-    let mut specs = testbed.node_specs();
+    let mut data_dirs: Vec<_> = testbed.nodes.iter().map(|node| (node.id, node.data_dir.clone())).collect();
     match write_archive(testbed, &options.dir).await {
-        Ok(archive) => specs.push(archive),
+        Ok(archive) => data_dirs.push((ARCHIVE_ID, archive)),
         Err(error) => violations.push(format!("the complete log cannot be reassembled: {error:#}")),
     }
-    let nodes = testbed.target.read_logs(&specs).unwrap_or_else(|error| {
+    let nodes = read_logs(&testbed.target.binary, &data_dirs, &options.dir).unwrap_or_else(|error| {
         violations.push(format!("the logs cannot be read: {error:#}"));
         Vec::new()
     });
@@ -122,14 +121,24 @@ pub(super) async fn verify_run(
 
 /// Writes the complete log to the data directory of an additional node, so that the binary under test can replay it.
 /// All nodes must be stopped.
-async fn write_archive(testbed: &mut Testbed, dir: &Path) -> Result<NodeSpec> {
+async fn write_archive(testbed: &mut Testbed, dir: &Path) -> Result<PathBuf> {
     let mut archive = std::mem::take(&mut testbed.log_archive);
-    testbed.nodes.iter().try_for_each(|node| archive.add_all_segments(&node.spec.log_dir()))?;
-    let spec = NodeSpec { id: ARCHIVE_ID, data_dir: dir.join("archive"), ..testbed.node(1).spec.clone() };
-    fs::create_dir_all(&spec.data_dir)?;
-    clear_dir(&spec.data_dir)?;
-    archive.write_log(&spec.log_dir()).await?;
-    Ok(spec)
+    testbed.nodes.iter().try_for_each(|node| archive.add_all_segments(&log_dir(&node.data_dir)))?;
+    let data_dir = dir.join("archive");
+    fs::create_dir_all(&data_dir)?;
+    clear_dir(&data_dir)?;
+    archive.write_log(&log_dir(&data_dir)).await?;
+    Ok(data_dir)
+}
+
+/// Reads the Raft logs of stopped nodes, and keeps their dumps in `dir`.
+fn read_logs(binary: &Path, data_dirs: &[(u64, PathBuf)], dir: &Path) -> Result<Vec<NodeLog>> {
+    let mut logs = Vec::new();
+    for (id, data_dir) in data_dirs {
+        logs.push(dump_raft_log(binary, *id, data_dir, &dir.join(format!("node-{id}.dump")), &logs)?);
+    }
+    NodeLog::propagate_commits(&mut logs);
+    Ok(logs)
 }
 
 /// Reruns the checker on the histories and logs of an earlier run, for example after the checker has changed. Fault
@@ -152,7 +161,11 @@ pub fn recheck_run(dir: &Path) -> Result<Report> {
 async fn wait_for_final_states(testbed: &mut Testbed, deadline: &AdaptiveDeadline) -> (bool, FinalStates) {
     loop {
         let has_converged = testbed.wait_for_convergence(deadline).await;
-        let final_states = testbed.target.final_states(&testbed.node_specs()).await;
+        let mut final_states = FinalStates::new();
+        for node in &testbed.nodes {
+            let leader = testbed.target.status(&node.addresses.client).await.and_then(|status| status.leader);
+            final_states.insert(node.id, FinalNodeState { leader, ..FinalNodeState::default() });
+        }
         // A lease expiry or an election between two responses can make the states differ temporarily, so retry.
         let agree = final_states.values().all(|end| end.leader.is_some() && Some(end) == final_states.values().next());
         if agree || deadline.has_expired() {

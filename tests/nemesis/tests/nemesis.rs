@@ -7,7 +7,6 @@ use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use leasehold_nemesis::fault::Capability;
 use leasehold_nemesis::resource;
 use leasehold_nemesis::target::Target;
 use leasehold_testkit::checker::{CheckerInput, Invariant, check};
@@ -119,7 +118,6 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
 /// effect.
 #[test]
 fn default_binary_lacks_failpoints_capability() -> Result<()> {
-    let capabilities = Target::new(leasehold_binary()?).capabilities();
-    ensure!(!capabilities.contains(&Capability::Failpoints), "{capabilities:?}");
+    ensure!(!Target::new(leasehold_binary()?).has_failpoints(), "failpoints were detected");
     Ok(())
 }

@@ -16,14 +16,13 @@ use clap::{Parser, Subcommand};
 use leasehold_nemesis::batch::{BatchOptions, BatchOutcome, check_coverage, run_batch};
 use leasehold_nemesis::client::WorkloadKind;
 use leasehold_nemesis::client_process::{self, ClientArgs};
-use leasehold_nemesis::fault::{Capability, NemesisFault};
+use leasehold_nemesis::fault::NemesisFault;
 use leasehold_nemesis::principals::write_secret;
 use leasehold_nemesis::run::{NODES_MAX, RunOptions, run};
 use leasehold_nemesis::target::Target;
 use leasehold_nemesis::{Capabilities, Coverage, FaultPlan, net, print_progress, recheck_run};
 use leasehold_testkit::clock::{Moment, random_seed};
 use leasehold_testkit::cluster::leasehold_binary;
-use leasehold_testkit::disk;
 
 const SHORT_RUN_DURATION: Duration = Duration::from_secs(12);
 
@@ -73,7 +72,7 @@ struct NemesisArgs {
     #[arg(long)]
     expect_violation: bool,
     /// Extra environment variables for the nodes
-    #[arg(long, value_name = "NAME=VALUE")]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = parse_env_var)]
     node_env: Vec<String>,
     /// Binary under test (default: build it)
     #[arg(long, value_name = "FILE")]
@@ -141,8 +140,7 @@ fn build_runtime() -> Result<tokio::runtime::Runtime> {
     Ok(tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?)
 }
 
-/// Returns the binary under test, building it if necessary. Call this before entering a network namespace, where cargo
-/// cannot reach the network.
+/// Returns the binary under test, building it if necessary.
 fn resolve_binary(args: &NemesisArgs) -> Result<PathBuf> {
     match &args.binary {
         Some(path) => path.canonicalize().with_context(|| path.display().to_string()),
@@ -157,29 +155,14 @@ fn output_dir(args: &NemesisArgs, name: &str) -> PathBuf {
 }
 
 fn run_single_seed(args: &NemesisArgs) -> Result<bool> {
-    let seed = args.seed.unwrap_or_else(random_seed);
     let binary = resolve_binary(args)?;
-    let capabilities = Capabilities::probe();
-    if capabilities.has(Capability::NetworkNamespaces) {
-        net::remove_stale_namespaces()?;
-        // The process re-executes itself in the network namespace, so pass on the seed and the binary's path.
-        net::enter_driver_netns(&[
-            ("LEASEHOLD_NEMESIS_SEED", seed.to_string()),
-            ("LEASEHOLD_BIN", binary.display().to_string()),
-        ])?;
-    } else {
-        print_progress("SKIPPED: the network: no root, or no `nft`: everything runs on loopback");
-    }
-    let seed = std::env::var("LEASEHOLD_NEMESIS_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or(seed);
-    if disk::check_disk_support().is_ok() {
-        disk::remove_leftover_disks()?;
-    }
-    let options = build_run_options(args, seed)?;
+    net::enter_namespaces(&binary)?;
+    let options = build_run_options(args, args.seed.unwrap_or_else(random_seed))?;
     let target = Arc::new(match options.workload {
         WorkloadKind::Everything => Target::new(&binary),
         WorkloadKind::Tokens => Target::new(&binary).with_encryption(&write_secret(&options.dir)?)?,
     });
-    let target_capabilities = target.capabilities();
+    let capabilities = Capabilities::probe(&target);
     let outcome = build_runtime()?.block_on(run(target, capabilities.clone(), &options))?;
     outcome.coverage.save(&options.dir.join("coverage.json"))?;
     println!("{}", options.dir.join("report.json").display());
@@ -188,21 +171,8 @@ fn run_single_seed(args: &NemesisArgs) -> Result<bool> {
         total_coverage.merge(&Coverage::load(file)?);
         total_coverage.save(file)?;
     }
-    let covered = !args.require_coverage
-        || check_coverage(&total_coverage, supported_fault_filter(capabilities, &target_capabilities));
+    let covered = !args.require_coverage || check_coverage(&total_coverage, |fault| capabilities.supports(fault));
     Ok(outcome.matches_expectation && covered)
-}
-
-/// Returns a predicate for the faults that both this machine and the target support.
-fn supported_fault_filter(
-    mut capabilities: Capabilities,
-    target_capabilities: &[Capability],
-) -> impl Fn(NemesisFault) -> bool + use<> {
-    target_capabilities.iter().for_each(|capability| capabilities.add(*capability));
-    if disk::check_disk_support().is_ok() {
-        capabilities.add(Capability::PowerCuts);
-    }
-    move |fault| capabilities.supports(fault)
 }
 
 fn build_run_options(args: &NemesisArgs, seed: u64) -> Result<RunOptions> {
@@ -218,7 +188,7 @@ fn build_run_options(args: &NemesisArgs, seed: u64) -> Result<RunOptions> {
         fault_filter: args.only.clone(),
         excessive_drift: args.beyond_drift,
         expect_violation: args.expect_violation,
-        environment: args.node_env.iter().map(|assignment| parse_env_var(assignment)).collect::<Result<_>>()?,
+        environment: args.node_env.clone(),
         nodes: args.nodes.into(),
         clients: args.clients,
         workers: args.workers,
@@ -229,9 +199,9 @@ fn build_run_options(args: &NemesisArgs, seed: u64) -> Result<RunOptions> {
     })
 }
 
-fn parse_env_var(assignment: &str) -> Result<(String, String)> {
-    let (name, value) = assignment.split_once('=').with_context(|| format!("{assignment:?} is not NAME=VALUE"))?;
-    Ok((name.to_owned(), value.to_owned()))
+fn parse_env_var(assignment: &str) -> Result<String> {
+    ensure!(assignment.contains('='), "{assignment:?} is not NAME=VALUE");
+    Ok(assignment.to_owned())
 }
 
 fn size_flags(args: &NemesisArgs) -> [String; 4] {
@@ -291,9 +261,9 @@ fn run_short_batch(args: &NemesisArgs) -> Result<bool> {
         }
     });
     let start = Moment::now();
-    let target_capabilities = Target::new(&binary).capabilities();
-    let is_supported = supported_fault_filter(Capabilities::probe(), &target_capabilities);
-    let outcome = run_batch(&options, &is_supported, || interrupted.load(Ordering::Relaxed))?;
+    let capabilities = Capabilities::probe(&Target::new(&binary));
+    let is_supported = |fault| capabilities.supports(fault);
+    let outcome = run_batch(&options, is_supported, || interrupted.load(Ordering::Relaxed))?;
     let covered = check_coverage(&outcome.coverage, is_supported) || !args.require_coverage;
     println!("{}", format_summary(&outcome, start.elapsed()));
     Ok(outcome.failed_seeds.is_empty() && covered && !interrupted.load(Ordering::Relaxed))

@@ -16,7 +16,7 @@ fn node_disk(testbed: &mut Testbed, id: u64) -> Result<&mut Disk> {
 pub(super) fn cut_power(testbed: &mut Testbed, victim: Victim) -> Result<FaultState> {
     for id in victim_node_ids(testbed, victim) {
         node_disk(testbed, id)?.cut_power()?;
-        testbed.node(id).kill()?;
+        testbed.node(id).kill();
     }
     Ok(FaultState::Stateless)
 }
@@ -43,8 +43,7 @@ fn is_fsync_failpoint(name: &str) -> bool {
 }
 
 fn node_failpoints(testbed: &mut Testbed, id: u64) -> FailpointClient {
-    let spec = &testbed.node(id).spec;
-    FailpointClient::new(format!("{}:{}", spec.address, spec.http_port))
+    FailpointClient::new(testbed.node(id).addresses.http.clone())
 }
 
 /// Blocks every subsequent fsync on the victim nodes.

@@ -11,6 +11,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::Result;
+use leasehold_local_cluster::LocalNode;
 use leasehold_testkit::clock::Moment;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -129,7 +130,7 @@ impl OngoingFault {
     async fn apply_process_fault(&mut self, testbed: &mut Testbed, victim: Victim, random: &mut StdRng) -> Result<()> {
         self.state = match (self.step.fault, victim) {
             (NemesisFault::Kill, Victim::AllNodes) => {
-                testbed.nodes.iter_mut().try_for_each(|node| node.kill())?;
+                testbed.nodes.iter_mut().for_each(LocalNode::kill);
                 FaultState::Stateless
             }
             (NemesisFault::PowerCut, victim) => disks::cut_power(testbed, victim)?,
@@ -155,7 +156,7 @@ impl OngoingFault {
             FaultState::Recovering { next_kill_at, kills_left } => {
                 if let (Victim::Node(id), true) = (self.victim, *kills_left > 0 && Moment::now() >= *next_kill_at) {
                     *kills_left -= 1;
-                    testbed.node(id).kill()?;
+                    testbed.node(id).kill();
                     testbed.start_node(id)?;
                 }
                 Ok(())
@@ -253,8 +254,8 @@ pub fn choose_victim(testbed: &Testbed, step: &FaultStep, active_faults: &[Ongoi
         VictimRole::Leader => leader.map(Victim::Node).filter(is_available),
         VictimRole::Follower => {
             let leader = leader?;
-            let followers = testbed.nodes.iter().filter(|node| node.spec.id != leader && node.is_running());
-            pick_random(followers.map(|node| Victim::Node(node.spec.id)).filter(is_available).collect(), step.seed)
+            let followers = testbed.nodes.iter().filter(|node| node.id != leader && node.pid().is_some());
+            pick_random(followers.map(|node| Victim::Node(node.id)).filter(is_available).collect(), step.seed)
         }
         VictimRole::Client => {
             let clients = testbed.clients.iter().map(|client| Victim::Client(client.number()));

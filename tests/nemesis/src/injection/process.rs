@@ -13,7 +13,6 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::super::fault::NemesisFault;
-use super::super::node::describe_exit;
 use super::super::shell::run;
 use super::super::testbed::Testbed;
 use super::{FaultState, Victim};
@@ -38,26 +37,26 @@ pub(super) async fn inject_node_fault(
     random: &mut StdRng,
 ) -> Result<FaultState> {
     match fault {
-        NemesisFault::Kill => testbed.node(id).kill()?,
+        NemesisFault::Kill => testbed.node(id).kill(),
         NemesisFault::KillInRecovery => {
-            testbed.node(id).kill()?;
+            testbed.node(id).kill();
             testbed.start_node(id)?;
             let next_kill_at = Moment::now().plus_ms(random.random_range(RECOVERY_KILL_DELAY_MS));
             return Ok(FaultState::Recovering { next_kill_at, kills_left: random.random_range(RECOVERY_KILL_COUNT) });
         }
         NemesisFault::MonotonicOffset => {
-            testbed.node(id).kill()?;
-            testbed.randomize_monotonic_offset(id, random.random());
+            testbed.node(id).kill();
+            testbed.set_wrapper(id, random.random());
             testbed.start_node(id)?;
         }
-        NemesisFault::PauseShort | NemesisFault::PauseLong => testbed.node(id).signal(Signal::STOP)?,
+        NemesisFault::PauseShort | NemesisFault::PauseLong => testbed.node(id).signal(Signal::STOP),
         NemesisFault::StarvedCpu => {
-            testbed.node(id).signal(Signal::STOP)?;
+            testbed.node(id).signal(Signal::STOP);
             return Ok(FaultState::Periodic(0));
         }
         NemesisFault::FewDescriptors => return lower_file_limit(testbed, id),
         NemesisFault::ConnectionFlood => {
-            let address = testbed.node(id).spec.client_address();
+            let address = testbed.node(id).addresses.client.clone();
             return Ok(FaultState::ConnectionFlood { _connections: open_idle_connections(&address).await });
         }
         _ => {}
@@ -88,18 +87,19 @@ pub(super) fn starve_cpu(testbed: &mut Testbed, victim: Victim, ticks: u64) -> R
     };
     match victim {
         Victim::Node(id) => testbed.node(id).signal(signal),
-        Victim::Client(number) => testbed.client(number).signal(signal),
-        Victim::AllNodes => Ok(()),
+        Victim::Client(number) => testbed.client(number).signal(signal)?,
+        Victim::AllNodes => {}
     }
+    Ok(())
 }
 
 /// Resumes the node if it is paused, or restarts it if it has exited.
 pub(super) fn ensure_node_running(testbed: &mut Testbed, id: u64, notes: &mut Vec<String>) -> Result<()> {
-    testbed.node(id).signal(Signal::CONT)?;
-    if let Some(status) = testbed.node(id).try_wait()? {
-        notes.push(format!("it had ended: {}", describe_exit(status)));
+    testbed.node(id).signal(Signal::CONT);
+    if let Some(status) = testbed.node(id).poll_exit() {
+        notes.push(format!("it had ended: {status}"));
     }
-    if !testbed.node(id).is_running() {
+    if testbed.node(id).pid().is_none() {
         testbed.start_node(id)?;
     }
     Ok(())

@@ -6,8 +6,8 @@ use anyhow::Result;
 use rustix::process::Signal;
 use tokio::time::timeout;
 
-use super::super::node::describe_exit;
-use super::super::testbed::Testbed;
+use super::super::node::handles_sigterm;
+use super::super::testbed::{Testbed, upgrade};
 
 /// Timeout for a status request, and the delay between attempts to raise the format level.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
@@ -40,29 +40,28 @@ impl RollingRestart {
             return Ok(());
         }
         match self.stage {
-            RestartStage::Idle if !testbed.node(id).handles_sigterm() => {}
+            RestartStage::Idle if !handles_sigterm(testbed.node(id)) => {}
             RestartStage::Idle => {
-                testbed.node(id).signal(Signal::TERM)?;
+                testbed.node(id).signal(Signal::TERM);
                 self.stage = RestartStage::Stopping;
             }
             RestartStage::Stopping => {
-                let exit_status = testbed.node(id).try_wait()?;
+                let exit_status = testbed.node(id).poll_exit();
                 if let Some(status) = exit_status.filter(|status| !status.success()) {
-                    self.unclean_exits
-                        .push(format!("node {id} did not end in an orderly way: {}", describe_exit(status)));
+                    self.unclean_exits.push(format!("node {id} did not end in an orderly way: {status}"));
                 }
-                if !testbed.node(id).is_running() {
+                if testbed.node(id).pid().is_none() {
                     if raise_level {
-                        testbed.node(id).options.level_max = None;
+                        upgrade(testbed.node(id));
                     }
                     testbed.start_node(id)?;
                     self.stage = RestartStage::Starting;
                 }
             }
             RestartStage::Starting => {
-                let (target, spec) = (testbed.target.clone(), testbed.node(id).spec.clone());
+                let address = testbed.node(id).addresses.client.clone();
                 // The node has rejoined once it reports a leader.
-                let status = timeout(RESPONSE_TIMEOUT, target.status(&spec)).await.ok().flatten();
+                let status = timeout(RESPONSE_TIMEOUT, testbed.target.status(&address)).await.ok().flatten();
                 if status.is_some_and(|status| status.leader.is_some()) {
                     self.restarted_count = id;
                     self.stage = RestartStage::Idle;
@@ -87,12 +86,12 @@ impl RollingRestart {
         violations.extend(self.unclean_exits);
         notes.push(format!("{} restarted", self.restarted_count));
         if raise_level {
-            testbed.nodes.iter_mut().for_each(|node| node.options.level_max = None);
-            let (specs, deadline) = (testbed.node_specs(), testbed.contention_monitor.deadline(RAISE_LEVEL_TIMEOUT));
-            let mut result = testbed.target.raise_level(&specs).await;
+            testbed.nodes.iter_mut().for_each(upgrade);
+            let deadline = testbed.contention_monitor.deadline(RAISE_LEVEL_TIMEOUT);
+            let mut result = testbed.target.raise_level(&testbed.nodes).await;
             while result.is_err() && !deadline.has_expired() {
                 tokio::time::sleep(RESPONSE_TIMEOUT).await;
-                result = testbed.target.raise_level(&specs).await;
+                result = testbed.target.raise_level(&testbed.nodes).await;
             }
             match result {
                 Ok(()) => notes.push("level raised".into()),

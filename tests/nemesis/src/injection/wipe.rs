@@ -5,8 +5,8 @@ use std::time::Duration;
 use anyhow::Result;
 use tokio::time::timeout;
 
-use super::super::node::{clear_dir, describe_exit, sync_file_system};
-use super::super::testbed::Testbed;
+use super::super::node::{clear_dir, log_tail, sync_file_system};
+use super::super::testbed::{Testbed, log_dir};
 
 /// Timeout for a status request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);
@@ -20,11 +20,11 @@ pub(super) struct WipedNode {
 
 impl WipedNode {
     pub(super) fn wipe_and_restart(testbed: &mut Testbed, node: u64) -> Result<Self> {
-        testbed.node(node).kill()?;
-        let spec = testbed.node(node).spec.clone();
-        testbed.log_archive.add_all_segments(&spec.log_dir())?;
-        clear_dir(&spec.data_dir)?;
-        sync_file_system(&spec.data_dir)?;
+        testbed.node(node).kill();
+        let data_dir = testbed.node(node).data_dir.clone();
+        testbed.log_archive.add_all_segments(&log_dir(&data_dir))?;
+        clear_dir(&data_dir)?;
+        sync_file_system(&data_dir)?;
         testbed.rejoining_nodes.insert(node);
         testbed.start_node(node)?;
         Ok(Self { node, has_joined: false })
@@ -32,8 +32,9 @@ impl WipedNode {
 
     pub(super) async fn tick(&mut self, testbed: &mut Testbed) {
         if !self.has_joined {
-            let (target, spec) = (testbed.target.clone(), testbed.node(self.node).spec.clone());
-            self.has_joined = timeout(RESPONSE_TIMEOUT, target.has_joined(&spec)).await.unwrap_or(false);
+            let target = testbed.target.clone();
+            self.has_joined =
+                timeout(RESPONSE_TIMEOUT, target.has_joined(testbed.node(self.node))).await.unwrap_or(false);
         }
         if self.has_joined {
             testbed.rejoining_nodes.remove(&self.node);
@@ -53,16 +54,16 @@ impl WipedNode {
     ) -> Result<()> {
         self.tick(testbed).await;
         let is_cluster_healthy =
-            testbed.nodes.iter().all(|node| node.is_running()) && testbed.leader_monitor.leader().is_some();
+            testbed.nodes.iter().all(|node| node.pid().is_some()) && testbed.leader_monitor.leader().is_some();
         let id = self.node;
         let node = testbed.node(id);
-        match (self.has_joined, node.try_wait()?) {
+        match (self.has_joined, node.poll_exit()) {
             (true, _) => notes.push("it joined again".into()),
             (false, Some(status)) => {
-                violations.push(format!("node {id}: emptied: {}:\n{}", describe_exit(status), node.log_tail()?));
+                violations.push(format!("node {id}: emptied: {status}:\n{}", log_tail(node)));
             }
             (false, None) if is_cluster_healthy => {
-                violations.push(format!("node {id}: emptied: it has not joined in time:\n{}", node.log_tail()?));
+                violations.push(format!("node {id}: emptied: it has not joined in time:\n{}", log_tail(node)));
             }
             (false, None) => notes.push("it has not joined yet, as others are down".into()),
         }

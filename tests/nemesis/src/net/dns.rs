@@ -1,13 +1,11 @@
 //! Mock DNS servers, one per host, that resolve the node hostnames.
 //!
-//! A host queries the servers listed in the machine's `/etc/resolv.conf`. Inside its namespace, traffic to port 53 is
-//! redirected to its mock server.
+//! All hosts share one `/etc/resolv.conf`. Each has the address in that file on its own loopback interface.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
@@ -15,12 +13,12 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
-use super::super::shell::{run, run_with_input};
-use super::{DRIVER_ADDRESS, Host};
+use super::super::shell::run;
+use super::Host;
 
-const DNS_PORT: u16 = 5_353;
-/// How often a server checks whether it should stop.
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// As in `tests/scripts/lib/namespaces`.
+const NAME_SERVER: &str = "10.0.1.53";
+const DNS_PORT: u16 = 53;
 const HEADER_BYTES: usize = 12;
 const RCODE_NXDOMAIN: u8 = 3;
 const RCODE_SERVFAIL: u8 = 2;
@@ -34,11 +32,10 @@ pub enum DnsServerMode {
     NoResponse,
 }
 
-/// The DNS servers of a run. They stop when this value is dropped.
+/// The DNS servers of a run. They end with the process.
 #[derive(Debug, Default)]
 pub(super) struct MockDnsServers {
     modes: BTreeMap<Host, Arc<Mutex<DnsServerMode>>>,
-    stop: Arc<AtomicBool>,
 }
 
 #[must_use]
@@ -48,24 +45,17 @@ pub fn node_hostname(node: u64) -> String {
 
 impl MockDnsServers {
     /// Starts the DNS server for `host` in its namespace.
-    pub(super) fn serve(&mut self, host: Host, namespace: &str) -> Result<()> {
-        run(&["ip", "-n", namespace, "route", "add", "default", "via", DRIVER_ADDRESS])?;
-        let rule = format!("udp dport 53 redirect to :{DNS_PORT}");
-        let table = format!("table ip names {{\nchain way {{\ntype nat hook output priority -100;\n{rule}\n}}\n}}\n");
-        run_with_input(&["nsenter", &format!("--net=/run/netns/{namespace}"), "nft", "-f", "-"], &table)?;
-        let path = format!("/run/netns/{namespace}");
+    pub(super) fn serve(&mut self, host: Host) -> Result<()> {
+        run(&["ip", "-n", &host.namespace(), "address", "add", NAME_SERVER, "dev", "lo"])?;
         // Use a separate thread so that only that thread enters the namespace.
         let bound = thread::spawn(move || {
-            move_into_link_name_space(File::open(path)?.as_fd(), Some(LinkNameSpaceType::Network))?;
-            // Replies must come from the address to which the packet filter redirects the queries.
-            UdpSocket::bind((Ipv4Addr::LOCALHOST, DNS_PORT))
+            move_into_link_name_space(File::open(host.namespace_path())?.as_fd(), Some(LinkNameSpaceType::Network))?;
+            UdpSocket::bind((NAME_SERVER, DNS_PORT))
         });
         let socket = bound.join().ok().context("a name server")??;
-        socket.set_read_timeout(Some(POLL_INTERVAL))?;
         let behavior = Arc::new(Mutex::new(DnsServerMode::RespondAfter(Duration::ZERO)));
         self.modes.insert(host, Arc::clone(&behavior));
-        let stop = Arc::clone(&self.stop);
-        thread::spawn(move || serve_queries(&Arc::new(socket), &behavior, &stop));
+        thread::spawn(move || serve_queries(&Arc::new(socket), &behavior));
         Ok(())
     }
 
@@ -80,23 +70,9 @@ impl MockDnsServers {
     }
 }
 
-impl Drop for MockDnsServers {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
-}
-
-/// Returns whether the machine's first DNS server has an IPv4 address, which the redirect rule requires.
-#[must_use]
-pub fn can_redirect_dns() -> bool {
-    let text = fs::read_to_string("/etc/resolv.conf").unwrap_or_default();
-    let first = text.lines().find_map(|line| line.trim().strip_prefix("nameserver"));
-    first.is_none_or(|server| server.trim().parse::<Ipv4Addr>().is_ok())
-}
-
-fn serve_queries(socket: &Arc<UdpSocket>, behavior: &Mutex<DnsServerMode>, stop: &AtomicBool) {
+fn serve_queries(socket: &Arc<UdpSocket>, behavior: &Mutex<DnsServerMode>) {
     let mut query = [0; 512];
-    while !stop.load(Ordering::Relaxed) {
+    loop {
         let Ok((length, client)) = socket.recv_from(&mut query) else { continue };
         let (query, socket) = (query[..length].to_vec(), Arc::clone(socket));
         match *behavior.lock().unwrap_or_else(PoisonError::into_inner) {
@@ -162,7 +138,7 @@ mod tests {
         let codes = |name, record_type, code| {
             build_reply(&query(name, record_type), code).map(|reply| (reply[3] & 15, reply[7]))
         };
-        assert!(build_reply(&query(&node_hostname(2), 1), None).unwrap().ends_with(&[10, 99, 0, 2]));
+        assert!(build_reply(&query(&node_hostname(2), 1), None).unwrap().ends_with(&[10, 0, 0, 2]));
         assert_eq!(codes("Leasehold-2", 1, None), Some((0, 1)));
         assert_eq!(codes("leasehold-2", 28, None), Some((0, 0)));
         assert_eq!(codes("leasehold-2.example", 1, None), Some((RCODE_NXDOMAIN, 0)));

@@ -81,7 +81,7 @@ mod tests {
         rules.add_fault(one, two, PacketFault::Loss(50));
         assert!(!rules.to_nft_table(one).contains("chain"), "the other direction is open");
         let table = rules.to_nft_table(two);
-        assert!(table.contains("ip saddr 10.99.0.1 drop"), "{table}");
+        assert!(table.contains("ip saddr 10.0.0.1 drop"), "{table}");
         assert!(table.contains("numgen random mod 1000 < 50 drop"), "{table}");
     }
 

@@ -16,7 +16,8 @@ pub(super) fn dir_name(name: &str) -> String {
     format!("{DIR_PREFIX}{}-{name}", std::process::id())
 }
 
-/// Unmounts and removes the disks of exited processes, wherever they are mounted. Safe to call concurrently.
+/// Unmounts and removes the disks of exited processes, wherever they are mounted. Safe to call concurrently, but not in
+/// a PID namespace, where every process outside it seems to have exited.
 pub fn remove_leftover_disks() -> Result<()> {
     for mount in ext4_mounts()? {
         let Some(dir) = mount.parent().filter(|dir| owner_pid(dir).is_some_and(has_exited)) else { continue };

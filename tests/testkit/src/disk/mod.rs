@@ -40,10 +40,9 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates and mounts a file system of the given size under `dir`, in which `name` must be unique. First removes
-    /// disks left behind by dead processes. Blocks the calling thread.
+    /// Creates and mounts a file system of the given size under `dir`, in which `name` must be unique. Blocks the
+    /// calling thread.
     pub fn create(dir: &Path, name: &str, bytes: u64) -> Result<Self> {
-        remove_leftover_disks()?;
         let dir = dir.join(leftovers::dir_name(name));
         fs::create_dir_all(dir.join("mount"))?;
         let mut disk = Self { dir, is_mounted: false };

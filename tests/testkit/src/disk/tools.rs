@@ -7,7 +7,7 @@ use std::sync::OnceLock;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use super::{DISK_BYTES_DEFAULT, Disk};
+use super::{DISK_BYTES_DEFAULT, Disk, remove_leftover_disks};
 
 /// If this variable is `1`, a test that needs disks fails instead of being skipped when they are unavailable.
 pub const DISKS_REQUIRED_ENV_VAR: &str = "LEASEHOLD_DISKS_REQUIRED";
@@ -35,9 +35,9 @@ pub fn check_disk_support() -> Result<(), String> {
 }
 
 /// Reports `test` as skipped and returns `true` if disks are unavailable. Returns an error instead if
-/// [`DISKS_REQUIRED_ENV_VAR`] is `1`.
+/// [`DISKS_REQUIRED_ENV_VAR`] is `1`. If they are available, removes those that dead tests have left behind.
 pub fn skip_without_disks(test: &str) -> Result<bool> {
-    let Err(reason) = check_disk_support() else { return Ok(false) };
+    let Err(reason) = check_disk_support() else { return remove_leftover_disks().map(|()| false) };
     if std::env::var(DISKS_REQUIRED_ENV_VAR).is_ok_and(|required| required == "1") {
         bail!("{test} needs disks of its own ({DISKS_REQUIRED_ENV_VAR}=1): {reason}");
     }
