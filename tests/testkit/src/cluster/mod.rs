@@ -12,7 +12,7 @@ mod status;
 
 pub use binary::{client_example_binary, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
 pub use http::send_http;
-pub use node::{Node, dump_raft_log, last_lines, send_signal};
+pub use node::{Node, dump_raft_log, last_lines, send_signal, terminate};
 pub use ports::{LOCAL_CLUSTER_PORTS, free_port, free_port_block};
 pub use proxy::Proxy;
 pub use status::{StatusClient, eventually};
@@ -23,6 +23,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, bail};
+use leasehold_local_cluster::{LocalCluster, LocalClusterOptions};
 use leasehold_platform::net::Dialer;
 use leasehold_platform::tls::{ClientTls, read_secrets};
 use leasehold_proto::v1::StatusResponse;
@@ -115,13 +116,17 @@ impl Cluster {
     pub fn new_unstarted(options: &ClusterOptions) -> Result<Self> {
         let binary = if options.failpoints { leasehold_binary_with_failpoints()? } else { leasehold_binary()? };
         let binary = options.binary.as_deref().unwrap_or(binary);
-        let dir = tempfile::Builder::new().prefix("leasehold-").tempdir()?;
         let has_config = !options.tuning.is_empty() || !options.config_lines.is_empty();
-        let config = has_config.then(|| dir.path().join("leasehold.toml"));
-        if let Some(config) = &config {
-            let (tuning, extra_config) = (options.tuning.join("\n"), options.config_lines.join("\n"));
-            std::fs::write(config, format!("[tuning]\n{tuning}\n{extra_config}\n"))?;
-        }
+        let config = format!("[tuning]\n{}\n{}\n", options.tuning.join("\n"), options.config_lines.join("\n"));
+        let local_options = LocalClusterOptions {
+            dir_prefix: "leasehold-",
+            program: Some(binary),
+            enable_redis: options.redis,
+            config: has_config.then_some(&config),
+            ..LocalClusterOptions::default()
+        };
+        let LocalCluster { nodes: processes, dir } =
+            LocalCluster::prepare(options.nodes, local_options).map_err(|failure| Error::msg(failure.message))?;
         let mut flags: Vec<&str> = options.extra_args.iter().map(String::as_str).collect();
         let mut dialer = Dialer::tcp();
         if let Some(file) = &options.secret_file {
@@ -131,20 +136,15 @@ impl Cluster {
             dialer = dialer_from_secret(file)?;
         }
         let mut nodes = BTreeMap::new();
-        for id in 1..=options.nodes {
-            let mut node = Node::new(binary, dir.path(), id, config.clone())?;
+        for process in processes {
+            let (id, mut node) = (process.id, Node::new(process));
             node.set_extra_args(&flags);
-            if options.redis {
-                node.enable_redis()?;
-            }
             if let Some(bytes) = options.disk_bytes {
                 node.attach_disk(Disk::create(dir.path(), &format!("node-{id}"), bytes)?);
             }
             nodes.insert(id, node);
         }
-        let mut cluster = Self { nodes, dialer, dir };
-        cluster.update_peer_lists();
-        Ok(cluster)
+        Ok(Self { nodes, dialer, dir })
     }
 
     /// Returns the node with this id.

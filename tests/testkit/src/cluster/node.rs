@@ -1,7 +1,8 @@
 //! A single node: its process, data directory, ports and output.
 
+use std::ffi::OsString;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
@@ -22,7 +23,8 @@ const LOG_TAIL_LINES: usize = 40;
 #[derive(Debug)]
 pub struct Node {
     process: LocalNode,
-    config_path: Option<PathBuf>,
+    /// The flags that all nodes of the cluster have.
+    cluster_flags: Vec<OsString>,
     is_paused: bool,
     /// See [`Node::add_startup_failpoint`].
     startup_failpoints: Vec<(String, String)>,
@@ -33,22 +35,24 @@ pub struct Node {
 }
 
 impl Node {
-    pub(super) fn new(binary: &Path, dir: &Path, id: u64, config_path: Option<PathBuf>) -> Result<Self> {
-        Ok(Self {
-            process: LocalNode::new(id, binary, dir, None, false)?,
-            config_path,
+    pub(super) fn new(process: LocalNode) -> Self {
+        Self {
+            cluster_flags: process.flags.clone(),
+            process,
             is_paused: false,
             startup_failpoints: Vec::new(),
             extra_args: Vec::new(),
             waits_for_init: false,
             disk: None,
-        })
+        }
     }
 
     /// Creates another node with the same binary, settings and parent directory.
     pub(super) fn new_peer(&self, id: u64) -> Result<Self> {
         let dir = self.process.log_path.parent().context("its log is in a directory")?;
-        Self::new(&self.process.program, dir, id, self.config_path.clone())
+        let mut process = LocalNode::new(id, &self.process.program, dir, None, false)?;
+        process.flags.clone_from(&self.cluster_flags);
+        Ok(Self::new(process))
     }
 
     /// Assigns a new peer port, effective from the next start.
@@ -133,12 +137,6 @@ impl Node {
         self.process.addresses.http.clone()
     }
 
-    /// Enables the Redis API, effective from the next start.
-    pub(super) fn enable_redis(&mut self) -> Result<()> {
-        self.process.addresses.redis = Some(self.process.reserve_address()?);
-        Ok(())
-    }
-
     /// Returns the address of the Redis listener.
     ///
     /// # Panics
@@ -168,8 +166,7 @@ impl Node {
 
     pub fn start(&mut self) -> Result<()> {
         ensure!(self.pid().is_none(), "node {} is already running", self.id());
-        let config = self.config_path.iter().flat_map(|path| ["--config".into(), path.into()]);
-        self.process.flags = config.chain(self.extra_args.iter().map(Into::into)).collect();
+        self.process.flags = self.cluster_flags.iter().cloned().chain(self.extra_args.iter().map(Into::into)).collect();
         self.process.flags.extend(self.waits_for_init.then(|| "--bootstrap=false".into()));
         let failpoints: Vec<_> =
             self.startup_failpoints.iter().map(|(name, action)| format!("{name}={action}")).collect();
@@ -193,16 +190,7 @@ impl Node {
 
     /// Sends SIGTERM and waits for a graceful shutdown. On timeout, kills the process and returns an error.
     pub fn terminate(&mut self) -> Result<()> {
-        self.process.signal(Signal::TERM);
-        let start = Moment::now();
-        while self.pid().is_some() && self.poll_exit().is_none() {
-            if start.elapsed() > SHUTDOWN_TIMEOUT {
-                self.process.kill();
-                bail!("node {} did not end within {SHUTDOWN_TIMEOUT:?} of SIGTERM\n{}", self.id(), self.log_tail());
-            }
-            std::thread::sleep(Duration::from_millis(10));
-        }
-        Ok(())
+        terminate(&mut self.process, SHUTDOWN_TIMEOUT).map(drop)
     }
 
     /// Sends SIGSTOP and waits until all threads have stopped. On a busy machine, they keep running until the thread
@@ -258,6 +246,25 @@ impl Node {
         let LocalNode { program, id, data_dir, log_path, .. } = &self.process;
         dump_raft_log(program, *id, data_dir, &log_path.with_extension("dump"), others)
     }
+}
+
+/// Sends SIGTERM, and returns the exit status, or `None` if the node was not running. After `timeout`, kills the node and
+/// returns an error.
+pub fn terminate(node: &mut LocalNode, timeout: Duration) -> Result<Option<ExitStatus>> {
+    node.signal(Signal::TERM);
+    let start = Moment::now();
+    while node.pid().is_some() {
+        if let Some(status) = node.poll_exit() {
+            return Ok(Some(status));
+        }
+        if start.elapsed() > timeout {
+            node.kill();
+            let log = last_lines(&node.log_text(), LOG_TAIL_LINES);
+            bail!("node {} did not end within {timeout:?} of SIGTERM\n{log}", node.id);
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    Ok(None)
 }
 
 /// Runs `leasehold debug log` on the data directory of a stopped node, saves the output to `path` and parses it.

@@ -4,17 +4,10 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use leasehold_local_cluster::{Chunk, relay};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::JoinHandle;
-
-use crate::clock::Moment;
-
-/// Size of the read buffer.
-const CHUNK_BYTES: usize = 16 << 10;
-const CHUNKS_IN_FLIGHT_MAX: usize = 64;
 
 /// Listens on loopback and forwards traffic to and from one address. While cut, it behaves like a network that drops
 /// every packet: connections stay open but carry no data.
@@ -82,12 +75,8 @@ async fn proxy_connection(downstream: TcpStream, target: String, round_trip: Dur
         upstream.set_nodelay(true)?;
         let (downstream_read, downstream_write) = downstream.into_split();
         let (upstream_read, upstream_write) = upstream.into_split();
-        let delay = round_trip / 2;
-        tokio::try_join!(
-            forward_bytes(downstream_read, upstream_write, delay, cut.clone()),
-            forward_bytes(upstream_read, downstream_write, delay, cut)
-        )?;
-        io::Result::Ok(())
+        let hold = |chunk| hold(chunk, round_trip / 2, cut.clone());
+        tokio::try_join!(relay(downstream_read, upstream_write, hold), relay(upstream_read, downstream_write, hold))
     };
     let reset = async {
         // Close the connection once a cut is healed.
@@ -101,37 +90,11 @@ async fn proxy_connection(downstream: TcpStream, target: String, round_trip: Dur
     }
 }
 
-async fn forward_bytes(
-    mut from: OwnedReadHalf,
-    mut to: OwnedWriteHalf,
-    delay: Duration,
-    mut cut: watch::Receiver<bool>,
-) -> io::Result<()> {
-    let (send, mut in_flight) = mpsc::channel::<(Moment, Vec<u8>)>(CHUNKS_IN_FLIGHT_MAX);
-    let reading = async move {
-        let mut chunk = vec![0; CHUNK_BYTES];
-        loop {
-            let length = from.read(&mut chunk).await?;
-            if send.send((Moment::now(), chunk[..length].to_vec())).await.is_err() || length == 0 {
-                return Ok(());
-            }
-        }
-    };
-    let writing = async move {
-        while let Some((read_at, chunk)) = in_flight.recv().await {
-            sleep_if_nonzero(delay.saturating_sub(read_at.elapsed())).await;
-            // Data that was read but not yet forwarded is lost when the proxy is cut.
-            if cut.wait_for(|cut| !*cut).await.is_err() {
-                break;
-            }
-            if chunk.is_empty() {
-                return to.shutdown().await;
-            }
-            to.write_all(&chunk).await?;
-        }
-        Ok(())
-    };
-    tokio::try_join!(reading, writing).map(drop)
+/// A chunk that a cut holds back is lost, because healing closes its connection.
+async fn hold(chunk: Chunk, delay: Duration, mut cut: watch::Receiver<bool>) -> io::Result<Chunk> {
+    sleep_if_nonzero(chunk.remaining(delay)).await;
+    cut.wait_for(|cut| !*cut).await.map_err(io::Error::other)?;
+    Ok(chunk)
 }
 
 /// Unlike `sleep`, this does not wait for the next timer tick if the duration is zero.
