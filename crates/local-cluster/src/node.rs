@@ -139,6 +139,14 @@ impl LocalNode {
         Ok(())
     }
 
+    /// Starts the node with `command` instead of its own, for a test of a documented command line.
+    pub fn start_with(&mut self, command: &mut Command) -> io::Result<()> {
+        assert!(self.process.is_none(), "node {} is running", self.id);
+        self.unblock_ports();
+        self.process = Some(command.spawn()?);
+        Ok(())
+    }
+
     /// Makes the node follow the faults of the cluster in `dir`, from its next start.
     pub(crate) fn enable_faults(&mut self, dir: &Path) {
         self.flags.extend([node_faults::FLAG.into(), node_faults::path(dir, self.id).into()]);

@@ -10,7 +10,7 @@ pub(crate) async fn bootstrap_one_node(deployment: &mut Deployment, runbook: &mu
     deployment.wait_until_healthy().await?;
     deployment.acquire_canary().await?;
     // The node must keep its data across a restart.
-    deployment.machine(1).kill()?;
+    deployment.machine(1).node.kill();
     deployment.machine(1).start()?;
     Ok(())
 }

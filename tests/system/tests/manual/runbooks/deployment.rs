@@ -73,7 +73,7 @@ impl Deployment {
     pub(crate) fn new() -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("leasehold-site-").tempdir()?;
         set_up_work_dir(&dir.path().join(WORK_DIR))?;
-        let machine = |id| anyhow::Ok((id, Machine::new(dir.path().join(format!("machine-{id}")))?));
+        let machine = |id| anyhow::Ok((id, Machine::new(id, dir.path().join(format!("machine-{id}")))?));
         let machines = (1..=MACHINE_COUNT).map(machine).collect::<Result<_>>()?;
         Ok(Self { machines, canary_token: None, tls_dialer: None, dir })
     }
@@ -132,10 +132,10 @@ impl Deployment {
     fn rewrite_for_machine(&self, id: u64, text: &str) -> Result<String> {
         let mut text = text.replace(RELEASE_BINARY, BINARY_SYMLINK);
         for (other, machine) in &self.machines {
-            for (page, port) in DOCUMENTED_PORTS.iter().zip(machine.ports) {
+            for (page, address) in DOCUMENTED_PORTS.iter().zip(machine.addresses()) {
                 let own = if *other == id { &["0.0.0.0", "127.0.0.1"][..] } else { &[] };
                 for host in own.iter().map(ToString::to_string).chain([format!("10.0.0.{other}")]) {
-                    text = text.replace(&format!("{host}:{page}"), &format!("127.0.0.1:{port}"));
+                    text = text.replace(&format!("{host}:{page}"), address);
                 }
             }
         }
@@ -196,7 +196,7 @@ impl Deployment {
             .args(["-c", &format!("{SHELL_PRELUDE}{}", self.rewrite_for_machine(id, command)?)])
             .current_dir(self.work_dir())
             .env("PATH", self.path_env(id)?)
-            .env("JOURNAL", machine.journal_path())
+            .env("JOURNAL", &machine.node.log_path)
             .env("LEASEHOLD_ENDPOINTS", machine.client_address())
             .env("LEASEHOLD_SECRET_FILE", secret)
             .stdin(Stdio::null())
@@ -335,7 +335,7 @@ impl Deployment {
         let followers = running.iter().copied().filter(|id| *id != leader);
         let lost: Vec<u64> = [leader].into_iter().chain(followers).take((running.len() - 1) / 2).collect();
         for id in &lost {
-            self.machine(*id).kill()?;
+            self.machine(*id).node.kill();
         }
         self.ensure_serving().await.with_context(|| format!("without {lost:?}\n{}", self.journal_tails()))?;
         for id in lost {

@@ -36,7 +36,7 @@ async fn rolling_restart(deployment: &mut Deployment) -> Result<()> {
     if deployment.wait_until_healthy().await? != last {
         deployment.run(1, &format!("leasehold cluster transfer-leader {last}")).await?;
     }
-    deployment.machine(last).kill()?;
+    deployment.machine(last).node.kill();
     deployment.wait_until_healthy_except(1).await?;
     deployment.machine(last).start()?;
     deployment.wait_until_healthy().await.map(drop)

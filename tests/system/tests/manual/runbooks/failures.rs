@@ -17,7 +17,7 @@ pub(crate) async fn recover_from_full_disk(deployment: &mut Deployment, runbook:
         let filled = Box::pin(fill_disk_and_recover(deployment, &disk)).await;
         if filled.is_err() {
             // The disk must not be in use when it is unmounted.
-            deployment.machine(3).kill()?;
+            deployment.machine(3).node.kill();
         }
         filled?;
     }
@@ -35,7 +35,7 @@ async fn fill_disk_and_recover(deployment: &mut Deployment, disk: &Disk) -> Resu
     deployment.wait_until_healthy().await?;
     let load = deployment.start_load().await?;
     disk.fill(0)?;
-    let exit_status = || std::future::ready(deployment.machine(3).exit_status().ok().flatten());
+    let exit_status = || std::future::ready(deployment.machine(3).node.poll_exit());
     let exit_status = eventually(CLUSTER_TIMEOUT, "the node notices that its disk is full", exit_status).await?;
     let log_tail = deployment.machine(3).journal_tail();
     ensure!(
@@ -55,7 +55,7 @@ async fn fill_disk_and_recover(deployment: &mut Deployment, disk: &Disk) -> Resu
 }
 
 pub(crate) async fn restore_fault_tolerance(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    deployment.machine(2).kill()?;
+    deployment.machine(2).node.kill();
     deployment.wait_until_healthy_except(1).await?;
     let output = deployment.run(1, &runbook.expect_command("leasehold cluster status")?).await?;
     ensure!(output.contains("cannot tolerate another node failure"), "{output}");
@@ -74,14 +74,14 @@ pub(crate) async fn tune_for_slow_disks(deployment: &mut Deployment) -> Result<(
 }
 
 pub(crate) async fn recover_from_data_loss(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
-    deployment.machine(3).kill()?;
+    deployment.machine(3).node.kill();
     deployment.machine(3).wipe_data_dir()?;
     deployment.run(3, START_COMMAND).await?;
     deployment.wait_until_ready(3).await?;
     deployment.run(1, &runbook.expect_command("leasehold cluster status")?).await?;
     deployment.check_fault_tolerance().await?;
     // Repeat with the replacement node at a different address.
-    deployment.machine(3).kill()?;
+    deployment.machine(3).node.kill();
     deployment.machine(3).wipe_data_dir()?;
     deployment.change_address(3)?;
     deployment.set_peers(&[1, 2, 3], &[1, 2, 3])?;
@@ -125,7 +125,7 @@ pub(crate) async fn recover_from_rollback(deployment: &mut Deployment, runbook: 
     ensure!(second > lost, "payroll got token {second} after {lost}");
 
     deployment.run(2, START_COMMAND).await?;
-    let exit_status = || std::future::ready(deployment.machine(2).exit_status().ok().flatten());
+    let exit_status = || std::future::ready(deployment.machine(2).node.poll_exit());
     let exit_status =
         eventually(CLUSTER_TIMEOUT, "the node hears that the others go on without its last entries", exit_status)
             .await?;
@@ -147,7 +147,7 @@ pub(crate) async fn recover_from_corruption(deployment: &mut Deployment, runbook
     deployment.machine(1).stop()?;
     std::fs::write(deployment.machine(1).data_dir().join("log").join("mark"), [7; 128])?;
     deployment.run(1, START_COMMAND).await?;
-    let exit_status = || std::future::ready(deployment.machine(1).exit_status().ok().flatten());
+    let exit_status = || std::future::ready(deployment.machine(1).node.poll_exit());
     let exit_status = eventually(CLUSTER_TIMEOUT, "the node refuses its log", exit_status).await?;
     let log_tail = deployment.machine(1).journal_tail();
     ensure!(
@@ -215,8 +215,8 @@ pub(crate) async fn recover_from_cluster_mismatch(deployment: &mut Deployment, r
 pub(crate) async fn recover_from_quorum_loss(deployment: &mut Deployment, runbook: &mut Runbook) -> Result<()> {
     let status_command = runbook.expect_command("leasehold cluster status")?;
     deployment.run(1, &status_command).await?;
-    deployment.machine(2).kill()?;
-    deployment.machine(3).kill()?;
+    deployment.machine(2).node.kill();
+    deployment.machine(3).node.kill();
     ensure!(deployment.run(1, &status_command).await.is_err(), "node 2 should be down");
     let (deployment_ref, readyz_command) = (&*deployment, "curl -sS http://10.0.0.1:7402/readyz");
     let lists_unreachable = || async {

@@ -67,7 +67,7 @@ pub(crate) async fn change_membership(deployment: &mut Deployment, runbook: &mut
     deployment.check_fault_tolerance().await?;
     deployment.run(1, &runbook.expect_command("leasehold cluster remove 4")?).await?;
     deployment.set_peers(&[1, 2, 3], &[1, 2, 3])?;
-    let exit_status = || std::future::ready(deployment.machine(4).exit_status().ok().flatten());
+    let exit_status = || std::future::ready(deployment.machine(4).node.poll_exit());
     let status = eventually(CLUSTER_TIMEOUT, "the removed node stops", exit_status).await?;
     ensure!(status.code() == Some(EXIT_REMOVED), "exited with {status}:\n{}", deployment.machine(4).journal_tail());
     deployment.wait_until_healthy().await?;

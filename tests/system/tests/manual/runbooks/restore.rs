@@ -83,7 +83,7 @@ pub(crate) async fn restore_without_backup(deployment: &mut Deployment, runbook:
 /// Kills these nodes, and starts them again with empty data directories.
 fn lose_disks(deployment: &mut Deployment, nodes: &[u64]) -> Result<()> {
     for id in nodes {
-        deployment.machine(*id).kill()?;
+        deployment.machine(*id).node.kill();
         deployment.machine(*id).wipe_data_dir()?;
     }
     nodes.iter().try_for_each(|id| deployment.machine(*id).start())
