@@ -3,31 +3,19 @@
 from __future__ import annotations
 
 import asyncio
-import http.client
 import socket
-from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 
-from harness.checks import Failure, Hang, until
+from harness.checks import Failure, until
 from harness.cluster import Cluster
-from launcher.cluster import Address, reserve_addresses
+from launcher.cluster import Address, Node, reserve_addresses
+from launcher.etcd import etcd_command
 from launcher.processes import kill, start_logged
 
 from .rows import SYSTEMS
 
 NODES = range(3)
-
-
-def is_healthy(etcd_address: Address) -> bool:
-    connection = http.client.HTTPConnection(*etcd_address, timeout=5)
-    try:
-        connection.request("GET", "/health")
-        return connection.getresponse().status == 200
-    except (OSError, http.client.HTTPException):
-        return False
-    finally:
-        connection.close()
 
 
 def is_listening(address: Address) -> bool:
@@ -75,42 +63,38 @@ class Servers:
 
     async def _start_leasehold(self, server: str, binary: str) -> None:
         self.clusters[server] = cluster = Cluster(Path(binary), self._directory / server, secure=False)
-        await cluster.start(len(NODES), self._cleanup, "--redis-listen=127.0.0.1:0", default_timeouts=True)
+        await cluster.start(len(NODES), self._cleanup, redis=True, default_timeouts=True)
         self._nodes[server] = [(node.process, node.log) for node in cluster.nodes]
 
     async def _start_redis(self, server: str, binary: str) -> None:
         self._addresses[server] = reserve_addresses(len(NODES) if server == "Redlock" else 1)
         durable = ["--save", "", "--appendonly", "yes", "--appendfsync", "always"]
+        self._nodes[server] = []
         for host, port in self._addresses[server]:
             (directory := self._directory / f"{server}-{port}").mkdir()
-            await self._spawn(server, [binary, "--bind", host, "--port", str(port), "--dir", str(directory), *durable])
-        await self._wait(server, is_listening)
+            log = directory / "log"
+            process = await start_logged(log, binary, "--bind", host, "--port", str(port), "--dir", directory, *durable)
+            self._cleanup.push_async_callback(kill, process)
+            self._nodes[server].append((process, log))
+
+        def are_listening() -> bool:
+            self.check()
+            return all(map(is_listening, self._addresses[server]))
+
+        await until(f"{server} is ready", are_listening, 0.1)
 
     async def _start_etcd(self, server: str, binary: str) -> None:
-        addresses = reserve_addresses(2 * len(NODES))
-        self._addresses[server], peers = addresses[::2], addresses[1::2]
-        members = ",".join(f"{node}=http://{peers[node]}" for node in NODES)
-        for node in NODES:
-            command = [binary, f"--name={node}", f"--data-dir={self._directory}/etcd-{node}", f"--initial-cluster={members}"]
-            command += [f"--{flag}-client-urls=http://{self._addresses[server][node]}" for flag in ("listen", "advertise")]
-            command += [f"--{flag}-peer-urls=http://{peers[node]}" for flag in ("listen", "initial-advertise")]
-            await self._spawn(server, command)
-        await self._wait(server, is_healthy)
+        (directory := self._directory / server).mkdir()
+        ports = [reserve_addresses(2) for _ in NODES]
+        nodes = [Node(number, directory, client, peer, client) for number, (client, peer) in enumerate(ports)]
+        self._addresses[server] = [node.http for node in nodes]
+        for node in nodes:
+            node.command = etcd_command(binary, node, nodes)
+            await node.start(self._cleanup)
+        self._nodes[server] = [(node.process, node.log) for node in nodes]
 
-    async def _spawn(self, server: str, command: list[str]) -> None:
-        nodes = self._nodes.setdefault(server, [])
-        log = self._directory / f"{server}-{len(nodes)}.log"
-        process = await start_logged(log, *command)
-        self._cleanup.push_async_callback(kill, process)
-        nodes.append((process, log))
-
-    async def _wait(self, server: str, is_ready: Callable[[Address], bool]) -> None:
-        def are_ready() -> bool:
+        async def are_healthy() -> bool:
             self.check()
-            return all(map(is_ready, self._addresses[server]))
+            return all([(await node.request("/health"))[0] == 200 for node in nodes])
 
-        try:
-            await until(f"{server} is ready", are_ready, 0.1)
-        except Hang as error:
-            _, log = self._nodes[server][0]
-            raise Failure(f"{error}:\n{log.read_text()[-2000:]}") from None
+        await until(f"{server} is ready", are_healthy, 0.1)

@@ -7,7 +7,6 @@ import shutil
 import socket
 from pathlib import Path
 
-from launcher.cluster import free_addresses
 from launcher.processes import CommandError, output
 
 from .checks import Skipped
@@ -22,7 +21,9 @@ def private_ips(count: int) -> list[str]:
 
 
 def free_port(ip: str) -> int:
-    return free_addresses(1, ip)[0].port
+    """The port is not reserved, so `ip` must be one of `private_ips`."""
+    with socket.create_server((ip, 0)) as server:
+        return int(server.getsockname()[1])
 
 
 def write_hosts(directory: Path, names: dict[str, list[str]]) -> str:

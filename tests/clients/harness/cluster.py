@@ -8,14 +8,11 @@ import json
 import secrets
 import signal
 from pathlib import Path
-from typing import Any, Iterator
+from typing import Any, AsyncIterator
 
 from launcher import cluster, processes
-from launcher.cluster import Address, Node, free_addresses
-from launcher.processes import CommandError, Word, until
-
-from .addresses import private_ips
-from .links import Links
+from launcher.cluster import Node, reserve_addresses
+from launcher.processes import CommandError, until
 
 # Longer than any scenario: a lock with this TTL neither expires nor needs a renewal.
 LONG_TTL_MS = 600_000
@@ -34,25 +31,24 @@ class Cluster(cluster.Cluster):
         self._faulty: Node | None = None
 
     async def start(
-        self, size: int, cleanup: contextlib.AsyncExitStack, *extra_flags: Word, restartable: bool = False, default_timeouts: bool = False
+        self, size: int, cleanup: contextlib.AsyncExitStack, redis: bool = False, isolatable: bool = False, default_timeouts: bool = False
     ) -> None:
-        """If `restartable`, the nodes have fixed ports and the default election timeouts, and can be isolated."""
+        """If `isolatable`, the nodes have the default election timeouts, and can be partitioned."""
         self.directory.mkdir()
-        self._links = Links(cleanup)
-        for number, ip in enumerate(private_ips(size), 1):
-            grpc, http = free_addresses(2, private_ips(1)[0]) if restartable else [Address("127.0.0.1", 0)] * 2
-            [peer] = free_addresses(1, ip)
-            relay = await self._links.relay(number, peer) if restartable else None
-            self.nodes.append(Node(number, self.directory, grpc, peer, http, relay=relay, timeout_s=processes.DEADLINE_S))
+        for number in range(1, size + 1):
+            grpc, peer, http = reserve_addresses(3)
+            redis_address = reserve_addresses(1)[0] if redis else None
+            self.nodes.append(Node(number, self.directory, grpc, peer, http, redis_address, timeout_s=processes.DEADLINE_S))
         if self.secure:
             await self.enable_tls()
         # Load must not cause elections.
         config = self.directory / "config.toml"
-        config.write_text("" if size == 1 or restartable or default_timeouts else '[tuning]\nelection-min = "1s"\nelection-max = "2s"\n')
+        config.write_text("" if size == 1 or isolatable or default_timeouts else '[tuning]\nelection-min = "1s"\nelection-max = "2s"\n')
         for node in self.nodes:
-            node.command = self.serve_command(node, "--config", config, "--log-format", "json", *extra_flags)
+            node.command = self.serve_command(node, "--config", config)
+            if isolatable:
+                node.enable_faults()
             await node.start(cleanup)
-            await _read_addresses(node)
         if self.backup:
             await self.cli("cluster", "init", "--from", str(self.backup), "--grace-period", "0s")
         await self.until_ready()
@@ -60,20 +56,27 @@ class Cluster(cluster.Cluster):
             self._token = await self.cli("access", "grant", "harness", "--namespace", "*", "--role", "admin")
             await self.cli("access", "require", "on")
 
-    @contextlib.contextmanager
-    def fault(self, node: Node, kind: str) -> Iterator[None]:
+    @contextlib.asynccontextmanager
+    async def fault(self, node: Node, kind: str) -> AsyncIterator[None]:
         """Keeps a node "frozen", or "partitioned" from its peers."""
         if kind == "frozen":
             node.process.send_signal(signal.SIGSTOP)
         else:
-            self._links.isolate(node.number, node.process.pid)
+            await self._isolate(node)
         self._faulty = node
         try:
             yield
         finally:
             self._faulty = None
-            self._links.heal()
-            node.process.send_signal(signal.SIGCONT)
+            if kind == "frozen":
+                node.process.send_signal(signal.SIGCONT)
+            else:
+                await self._isolate(None)
+
+    async def _isolate(self, isolated: Node | None) -> None:
+        """Cuts the links between this node and its peers, and heals all others."""
+        for node in self.nodes:
+            await node.cut_links([peer for peer in self.nodes if peer is not node and isolated in (node, peer)])
 
     async def restart(self, node: Node, cleanup: contextlib.AsyncExitStack) -> None:
         """Starts a stopped node, and waits until it is ready."""
@@ -111,19 +114,3 @@ class Cluster(cluster.Cluster):
 
     async def force_release(self, lock: str, token: int) -> None:
         await self.cli("force-release", lock, str(token), "--reason", "stuck job")
-
-
-async def _read_addresses(node: Node) -> None:
-    """Replaces each port 0 with the port that the node has bound."""
-
-    def lines() -> list[str]:
-        node.require_running()
-        return [line for line in node.log.read_text().split("\n")[:-1] if '"node started"' in line]
-
-    def address(name: str) -> Address:
-        ip, port = fields[name].split(":")
-        return Address(ip, int(port))
-
-    await until("the node has started", lines)
-    fields = json.loads(lines()[0])["fields"]
-    node.http, node.grpc, node.redis = address("http"), address("client"), address("redis") if fields.get("redis") else None

@@ -58,7 +58,7 @@ async def mutual_exclusion(trial: Trial) -> None:
         await progress("the leader was killed")
         await cluster.restart(leader, trial.cleanup)
         for kind in ("frozen", "partitioned"):
-            with cluster.fault(await cluster.leader(), kind):
+            async with cluster.fault(await cluster.leader(), kind):
                 await progress(f"the leader is {kind}")
             await cluster.until_ready()
         for node in cluster.nodes:

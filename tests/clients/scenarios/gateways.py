@@ -108,7 +108,7 @@ async def node_fails(trial: Trial, program: str) -> None:
     for kind in ("frozen", "partitioned"):
         for node in cluster.nodes:
             trial.step(f"{node.http} is {kind}")
-            with cluster.fault(node, kind):
+            async with cluster.fault(node, kind):
                 await asyncio.gather(*(require_renewed(cluster, hold, ttl_ms) for hold in holds))
             await cluster.until_ready()
 

@@ -52,7 +52,7 @@ async def handover(trial: Trial, kind: str) -> None:
     gaps: dict[str, list[float]] = collections.defaultdict(list)
     for _ in range(ROUNDS):
         await asyncio.sleep(SETTLE_S + random.random())
-        with cluster.fault(await cluster.leader(), kind):
+        async with cluster.fault(await cluster.leader(), kind):
             firsts = {name: len(moments) - 1 for name, moments in times.items()}
             await until("all clients continue", lambda: all(len(times[name]) > first + 30 for name, first in firsts.items()))
         for name, first in firsts.items():

@@ -97,7 +97,7 @@ async def backend_partitioned(trial: Trial) -> None:
         proxy = await one.proxy(cluster.nodes[2])
         holds.append(await (await one.driver(proxy.address)).acquire(one.unique("kept"), ttl_ms=9000))
         proxy.node = cluster.nodes[0]
-    with cluster.fault(cluster.nodes[2], "partitioned"):
+    async with cluster.fault(cluster.nodes[2], "partitioned"):
         await asyncio.gather(*(require_renewed(cluster, hold, 9000) for hold in holds))
 
 

@@ -30,7 +30,7 @@ class Address(NamedTuple):
     port: int
 
     def __str__(self) -> str:
-        return f"{self.ip}:{self.port}"
+        return f"[{self.ip}]:{self.port}" if ":" in self.ip else f"{self.ip}:{self.port}"
 
 
 def reserve_addresses(count: int) -> list[Address]:
@@ -43,12 +43,6 @@ def reserve_addresses(count: int) -> list[Address]:
     return [Address(*reserved.getsockname()) for reserved in sockets]
 
 
-def free_addresses(count: int, ip: str) -> list[Address]:
-    """The ports are not reserved, so `ip` must be a loopback address that no other program uses."""
-    with contextlib.ExitStack() as bound:
-        return [Address(*bound.enter_context(socket.create_server((ip, 0))).getsockname()) for _ in range(count)]
-
-
 @dataclass(eq=False)
 class Node:
     number: int
@@ -58,8 +52,6 @@ class Node:
     peer: Address
     http: Address
     redis: Address | None = None
-    # The address that the other nodes connect to, if it differs from `peer`.
-    relay: Address | None = None
     # A command that runs its arguments in the node's network namespace.
     enter_network: Sequence[Word] = ()
     command: Sequence[Word] = ()
@@ -71,6 +63,7 @@ class Node:
     def __post_init__(self) -> None:
         self.name = f"node-{self.number}"
         self.log, self.disk = self.directory / f"{self.name}.log", self.directory / self.name
+        self._faults = self.directory / f"{self.name}.faults"
         # Of the processes that exited under `supervise`.
         self.exit_codes: list[int] = []
         self._supervisor: asyncio.Task[None] | None = None
@@ -100,6 +93,22 @@ class Node:
                 return
         self.process.send_signal(how)
         await bounded(f"{self.name} exits", self.process.wait())
+
+    def enable_faults(self) -> None:
+        """Makes the node enforce faults as those of a local cluster do, from its next start. This needs no root."""
+        self._faults.write_text("{}")
+        self.command = [*self.command, "--test-faults", self._faults]
+
+    async def cut_links(self, peers: Sequence[Node]) -> None:
+        """Stalls the connections that this node opens to `peers`, and no others. Returns once the node has confirmed that.
+
+        crates/local-cluster/src/faults/node_faults.rs describes the files.
+        """
+        text = json.dumps({"links": {peer.peer.port: {"is_cut": True} for peer in peers}})
+        draft, confirmed = self._faults.with_suffix(".draft"), self._faults.with_suffix(".faults.ack")
+        draft.write_text(text)
+        draft.replace(self._faults)
+        await until(f"{self.name} confirms its faults", lambda: confirmed.exists() and confirmed.read_text() == text, 0.005)
 
     def require_running(self) -> None:
         if self.process.returncode is not None:
@@ -155,7 +164,7 @@ class Cluster:
             node.tls = tls
 
     def serve_command(self, node: Node, *flags: Word) -> list[Word]:
-        peers = ",".join(f"{peer.number}={peer.relay or peer.peer}" for peer in self.nodes)
+        peers = ",".join(f"{peer.number}={peer.peer}" for peer in self.nodes)
         listeners = {"listen": node.grpc, "peer-listen": node.peer, "http-listen": node.http, "redis-listen": node.redis}
         own = [f"--node-id={node.number}", f"--data-dir={node.disk}/data", f"--peers={peers}"]
         own += ["--bootstrap"] if self.forms_itself else []
