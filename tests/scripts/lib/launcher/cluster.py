@@ -197,6 +197,14 @@ class Cluster:
         await until("there is a leader", is_known, 0.1)
         return max(terms, key=lambda node: terms[node])
 
+    async def make_leader(self, node: Node) -> None:
+        async def succeeds() -> bool:
+            with contextlib.suppress(CommandError):
+                await self.cli("cluster", "transfer-leader", str(node.number), timeout="10s")
+            return await self.leader() is node
+
+        await until(f"{node.name} leads", succeeds, 0.1)
+
     async def cli(self, *words: str, node: Node | None = None, timeout: str = "50s") -> str:
         """Returns the output of a subcommand. With `node`, it runs in that node's network and has only its address."""
         endpoints = ",".join(str(target.grpc) for target in ([node] if node else self.nodes))

@@ -7,7 +7,7 @@ import contextlib
 import os
 import time
 from pathlib import Path
-from typing import Awaitable, Callable, TypeVar, Union
+from typing import Awaitable, Callable, NamedTuple, TypeVar, Union
 
 T = TypeVar("T")
 Word = Union[str, Path]
@@ -31,19 +31,32 @@ def environment(**variables: str) -> dict[str, str]:
     return {**kept, **variables}
 
 
-async def output(*command: Word, cwd: Path | None = None, **variables: str) -> str:
+class Result(NamedTuple):
+    code: int
+    out: str
+    errors: str
+
+    def __str__(self) -> str:
+        return f"exit code {self.code}: {(self.out + self.errors).strip()[-2000:]}"
+
+
+async def run(*command: Word, stdin: bytes = b"", cwd: Path | None = None, env: dict[str, str] | None = None) -> Result:
     pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(
-        *command, cwd=cwd, env=environment(**variables), stdin=asyncio.subprocess.DEVNULL, stdout=pipe, stderr=pipe
-    )
+    source = pipe if stdin else asyncio.subprocess.DEVNULL
+    process = await asyncio.create_subprocess_exec(*command, cwd=cwd, env=env or environment(), stdin=source, stdout=pipe, stderr=pipe)
     try:
-        out, errors = await process.communicate()
+        out, errors = await process.communicate(stdin or None)
     finally:
         await kill(process)
-    if process.returncode != 0:
+    return Result(await process.wait(), out.decode(), errors.decode(errors="replace"))
+
+
+async def output(*command: Word, cwd: Path | None = None, **variables: str) -> str:
+    result = await run(*command, cwd=cwd, env=environment(**variables))
+    if result.code != 0:
         shown = " ".join(map(str, command[:4]))
-        raise CommandError(f"`{shown}` exited with {process.returncode}: {(out + errors).decode(errors='replace')[-2000:]}")
-    return out.decode()
+        raise CommandError(f"`{shown}` exited with {result.code}: {(result.out + result.errors)[-2000:]}")
+    return result.out
 
 
 async def start_logged(log: Path, *command: Word, new_session: bool = False) -> asyncio.subprocess.Process:

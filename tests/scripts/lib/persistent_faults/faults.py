@@ -15,10 +15,11 @@ from functools import partial
 from pathlib import Path
 from typing import Callable
 
-from launcher.processes import output, start_logged
+from launcher.hosts import SCRATCH, drop_packets, has_dropped
+from launcher.processes import start_logged
 from launcher.slowdowns import delay_syncs, limit_cpu
 
-from .node import SCRATCH, Node, until
+from .node import PORTS, Node, until
 from .systems import System
 
 # The interfaces have an MTU of 1,500 bytes, and no ICMP message reports the drop.
@@ -47,24 +48,17 @@ class Fault:
 
 
 async def drop(target: Target, inbound: str = "", outbound: str = "") -> None:
-    """Drops the packets that match these nftables expressions.
+    others = [node for node in target.system.nodes if node is not target.node]
+    hosts = await drop_packets(target.node, others, target.cleanup, inbound, outbound)
 
-    Each rule is on the receiving side of the link, because the kernel reports a local drop to the sender's TCP.
-    """
-    rules = [([*target.node.enter_network, "nft"], f"iifname eth0 {inbound}")] if inbound else []
-    rules += [(["nft"], f"iifname {target.node.name} {outbound}")] if outbound else []
-    for nft, match in rules:
-        chain = "add table fault; add chain fault link { type filter hook prerouting priority 0; }"
-        await output(*nft, f"{chain}; add rule fault link {match} counter drop")
+    async def is_in_effect() -> bool:
+        return any([await has_dropped(host) for host in hosts])
 
-    async def has_dropped() -> bool:
-        return any(["counter packets 0 " not in await output(*nft, "list table fault") for nft, _ in rules])
-
-    await until("a packet is dropped", has_dropped)
+    await until("a packet is dropped", is_in_effect)
 
 
 async def close_ports(target: Target) -> None:
-    await drop(target, inbound=f"tcp dport {target.system.ports}")
+    await drop(target, inbound=f"tcp dport {PORTS}")
 
 
 async def block_new_connections(target: Target) -> None:
@@ -76,7 +70,7 @@ async def block_new_connections(target: Target) -> None:
 async def cut_link(target: Target) -> None:
     other = target.other_follower
     # Followers need not exchange any packets, so a connection attempt provides the evidence.
-    connect = f"while timeout 1 bash -c ': </dev/tcp/{other.address}/{target.system.http_port}'; do sleep 0.2; done"
+    connect = f"while timeout 1 bash -c ': </dev/tcp/{other.address}/{other.http.port}'; do sleep 0.2; done"
     await start_logged(SCRATCH / "connect.log", *target.node.enter_network, "sh", "-c", connect)
     await drop(target, inbound=f"ip saddr {other.address}", outbound=f"ip daddr {other.address}")
 

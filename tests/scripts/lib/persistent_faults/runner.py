@@ -13,6 +13,7 @@ import tempfile
 from dataclasses import asdict
 from pathlib import Path
 
+from launcher.hosts import ISOLATED
 from launcher.processes import output
 
 from . import trial
@@ -21,7 +22,6 @@ from .report import CellResult, table
 from .systems import SYSTEMS, TTL_S
 
 CELLS = [f"{name}/{role}" for name, fault in FAULTS.items() for role in fault.roles]
-UNSHARE = ["unshare", "--mount", "--net", "--pid", "--fork", "--mount-proc"]
 # The start of a cluster is a burst of CPU load, and simultaneous starts could cause elections in other trials.
 START_INTERVAL_S = 1.5
 # One per position, and as many again for a stop that only some trials approve.
@@ -56,7 +56,7 @@ class Runner:
         async with self._jobs:
             async with self._starting:
                 await asyncio.sleep(START_INTERVAL_S)
-            command = [*UNSHARE, sys.executable, sys.argv[0], "--trial", json.dumps(asdict(plan))]
+            command = [*ISOLATED, sys.executable, sys.argv[0], "--trial", json.dumps(asdict(plan))]
             pipe = asyncio.subprocess.PIPE
             with Path(plan.logs, "trial.log").open("wb") as log:
                 # In its own session, so that Ctrl-C does not interrupt its cleanup.

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import base64
 import json
 import logging
@@ -15,9 +14,11 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from launcher.cluster import ROOT, Cluster, find_binary
-from launcher.processes import Word, environment
+from launcher.etcd import etcd_command
+from launcher.hosts import SCRATCH
+from launcher.processes import Word, run
 
-from .node import SCRATCH, Node
+from .node import Node
 
 TTL_S = 10
 # Makes the log entry of every probe larger than one packet.
@@ -32,8 +33,6 @@ class RaftState(NamedTuple):
 class System(ABC):
     title: str
     binary: Path
-    http_port: int
-    ports: str
 
     def __init__(self, nodes: list[Node]) -> None:
         self.nodes = nodes
@@ -82,7 +81,6 @@ class System(ABC):
 class Leasehold(System):
     title = "Leasehold"
     binary = find_binary("release")
-    http_port, ports = 7402, "7400-7402"
 
     def server_command(self, node: Node) -> list[Word]:
         return Cluster(self.binary, SCRATCH, self.nodes).serve_command(node)
@@ -125,14 +123,9 @@ class Leasehold(System):
 class Etcd(System):
     title = "etcd"
     binary = Path(os.environ.get("ETCD_BIN") or shutil.which("etcd") or "etcd")
-    http_port, ports = 2379, "2379-2380"
 
     def server_command(self, node: Node) -> list[Word]:
-        peers = ",".join(f"{peer.name}=http://{peer.address}:2380" for peer in self.nodes)
-        flags = f"--name {node.name} --initial-cluster {peers} --data-dir {node.disk}/data"
-        flags += f" --listen-client-urls http://{node.address}:2379 --advertise-client-urls http://{node.address}:2379"
-        flags += f" --listen-peer-urls http://{node.address}:2380 --initial-advertise-peer-urls http://{node.address}:2380"
-        return [self.binary, *flags.split()]
+        return etcd_command(self.binary, node, self.nodes)
 
     async def form_cluster(self) -> None:
         """--initial-cluster does that."""
@@ -163,7 +156,7 @@ class Etcd(System):
         return False
 
     def _etcdctl(self, *words: str) -> list[Word]:
-        return [self.binary.with_name("etcdctl"), *words, "--endpoints", self._addresses(2379)]
+        return [self.binary.with_name("etcdctl"), *words, "--endpoints", self._addresses(7402)]
 
 
 SYSTEMS: dict[str, type[System]] = {"leasehold": Leasehold, "etcd": Etcd}
@@ -174,10 +167,6 @@ def _base64(text: str) -> str:
 
 
 async def _exit_code(*command: Word) -> int:
-    streams = asyncio.subprocess
-    process = await asyncio.create_subprocess_exec(
-        *command, env=environment(), stdin=streams.DEVNULL, stdout=streams.PIPE, stderr=streams.STDOUT
-    )
-    printed, _ = await process.communicate()
-    logging.info("%s: %s", " ".join(map(str, command[1:-2])), printed.decode().strip())
-    return await process.wait()
+    result = await run(*command)
+    logging.info("%s: %s", " ".join(map(str, command[1:-2])), (result.out + result.errors).strip())
+    return result.code

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import itertools
 import logging
-import os
 import re
 import signal
 import sys
@@ -14,10 +13,11 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
+from launcher.hosts import is_isolated
 from launcher.processes import output, start_logged
 
 from .faults import FAULTS, Target
-from .node import Node, SetupError, create_nodes, until
+from .node import PORTS, Node, SetupError, create_nodes, until
 from .systems import SYSTEMS, System
 
 GAP_S_MAX = 3
@@ -96,10 +96,10 @@ class Probes:
 
 
 async def run(plan: Plan) -> Outcome:
-    assert os.getpid() == 1, "a trial changes mounts and firewall rules, so it needs its own namespaces"
+    assert is_isolated(), "a trial changes mounts and firewall rules, so it needs its own namespaces"
     _cancel_when_runner_exits()
     fault, role = plan.cell.split("/")
-    system = SYSTEMS[plan.system](await create_nodes(plan.nodes, Path(plan.logs), SYSTEMS[plan.system].http_port))
+    system = SYSTEMS[plan.system](await create_nodes(plan.nodes, Path(plan.logs)))
     await _start_cluster(system)
     first_term, (leader, follower, other_follower, *rest) = await _term_and_ranking(system, system.nodes)
     if plan.has_dead_follower:
@@ -194,7 +194,7 @@ async def _start_holders(system: System, first_nodes: dict[str, Node], logs: Pat
     for suffix, node in first_nodes.items():
         gid = HOLDER_GID_BASE + node.number
         await output(
-            "nft", f"add rule holders out meta skgid {gid} ip daddr != {node.address} tcp dport {system.ports} reject with tcp reset"
+            "nft", f"add rule holders out meta skgid {gid} ip daddr != {node.address} tcp dport {PORTS} reject with tcp reset"
         )
         for lock, command in system.holder_commands(suffix).items():
             holders[lock] = await start_logged(logs / f"{lock}.log", "setpriv", f"--regid={gid}", "--clear-groups", *command)

@@ -8,9 +8,9 @@ import json
 from pathlib import Path
 from typing import Any
 
-from launcher.processes import Word, until
+from launcher.processes import Result, Word, until
 
-from .installation import EXIT_REJECTED, EXIT_UNAVAILABLE, Installation, Machine, Result, require
+from .installation import EXIT_REJECTED, EXIT_UNAVAILABLE, Installation, Machine, require
 from .world import World
 
 # Covers the whole command on an idle machine, so that an interruption can hit each of its steps.

@@ -13,10 +13,10 @@ import signal
 import socket
 import time
 from pathlib import Path
-from typing import Any, Iterator, NamedTuple
+from typing import Any, Iterator
 
 from launcher.cluster import Address, Node
-from launcher.processes import DEADLINE_S, Hang, Word, bounded, environment, kill, until
+from launcher.processes import DEADLINE_S, Hang, Result, Word, bounded, kill, run, until
 
 # Not the default ports, on which a developer's own node may listen for all addresses.
 PORTS = 27400, 27401, 27402
@@ -34,15 +34,6 @@ class Failure(Exception):
 def require(condition: object, problem: str) -> None:
     if not condition:
         raise Failure(problem)
-
-
-class Result(NamedTuple):
-    code: int
-    out: str
-    errors: str
-
-    def __str__(self) -> str:
-        return f"exit code {self.code}: {(self.out + self.errors).strip()[-1500:]}"
 
 
 class Site:
@@ -73,14 +64,7 @@ class Site:
             print(time.strftime("%H:%M:%S", time.gmtime()), text, file=log)
 
     async def run(self, *words: Word, stdin: bytes = b"") -> Result:
-        pipe = asyncio.subprocess.PIPE
-        source = pipe if stdin else asyncio.subprocess.DEVNULL
-        process = await asyncio.create_subprocess_exec(self.binary, *words, env=environment(), stdin=source, stdout=pipe, stderr=pipe)
-        try:
-            out, errors = await process.communicate(stdin or None)
-        finally:
-            await kill(process)
-        return Result(await process.wait(), out.decode(), errors.decode())
+        return await run(self.binary, *words, stdin=stdin)
 
     async def output(self, *words: Word) -> str:
         result = await self.run(*words)
