@@ -31,7 +31,9 @@ def isolate() -> None:
 
 def why_unsupported() -> str:
     """Returns the reason why this machine cannot simulate hosts, or nothing if it can."""
-    tried = subprocess.run([*ISOLATED, "true"], capture_output=True, text=True, check=False)
+    # Not through the script, whose own failure must not pass as a skipped test.
+    probe = "unshare --mount --net --pid --fork ip link add bridge type bridge"
+    tried = subprocess.run(["sh", "-c", probe], capture_output=True, text=True, check=False)
     return (tried.stderr.strip() or "unknown reason") if tried.returncode != 0 else ""
 
 
