@@ -41,7 +41,7 @@ const KNOWN_PROGRAMS: [&str; 22] = [
 const PROGRAMS_WITHOUT_ARGS: [&str; 2] = ["date", "dmesg"];
 
 /// Commands, or whole programs, that these tests do not run, each with the reason.
-const SKIPPED_COMMANDS: [(&str, &str); 14] = [
+const SKIPPED_COMMANDS: [(&str, &str); 15] = [
     ("leasehold lock", "names a verb"),
     ("leasehold serve", "names a verb"),
     ("deploy/local/cluster.sh", "tests/system/tests/manual/walkthrough.rs runs it"),
@@ -50,6 +50,7 @@ const SKIPPED_COMMANDS: [(&str, &str); 14] = [
     ("kubectl", "needs Kubernetes; tests/scripts/deploy/kubernetes runs docs/kubernetes.md"),
     ("helm", "needs Kubernetes; tests/scripts/check/chart renders the chart"),
     ("docker load -i FILE", "needs Docker; deploy/package/check reads the image with skopeo"),
+    ("docker run --rm --network host leasehold:VERSION dev", "needs Docker; the tests of `dev` run that command"),
     ("timedatectl", "changes the clock of the machine"),
     ("dmesg", "reports on the whole machine"),
     ("iostat", "reports on the whole machine"),
