@@ -44,7 +44,7 @@ impl CallHandler {
     /// Exchanges tables with the other nodes.
     pub(crate) async fn exchange_redis_assignments(&self) {
         let request = [REDIS_ASSIGNMENTS, &self.redis_assignments.lock().encode_to_vec()].concat();
-        for table in self.query_peers(&request).await.into_iter().filter_map(|(_, response)| response.ok()) {
+        for table in self.query_peers(&request).await.into_values().filter_map(Result::ok) {
             self.redis_assignments.lock().merge(&table);
         }
     }
