@@ -8,8 +8,9 @@ mod chaos;
 #[allow(dead_code, unexpected_cfgs, reason = "the tests of the other commands use the rest")]
 mod support;
 
-/// A benchmark uses every core, so it holds this lock exclusively. The runs of `chaos` share it.
-static MACHINE: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_new(());
+/// A benchmark uses every core, so it holds this lock exclusively. Two tests of `chaos` can share it, because a
+/// run of debug nodes needs most of a core.
+static MACHINE: tokio::sync::RwLock<()> = tokio::sync::RwLock::const_with_max_readers((), 2);
 
 fn binary() -> &'static std::path::Path {
     leasehold_testkit::cluster::leasehold_binary().unwrap()
