@@ -83,7 +83,8 @@ fn restore_needs_the_secret_and_revives_only_the_named_admins() {
     }
     assert_prints(restored, "restored the cluster");
     assert_prints(cluster.run(["cluster", "init", "--from", &backup, "--keep-admin", "bob"]), "nothing was changed");
-    assert!(cluster.run(["cluster", "status"]).stderr.contains("starts granting locks in 25 h"));
+    // Until node 2 has joined, it reports that instead.
+    eventually("the grace period", || cluster.run(["cluster", "status"]).stderr.contains("granting locks in 25 h"));
     // Tokens can be replaced before the first lock is granted.
     let new_token = cluster.run(["access", "grant", "alice", "--role", "admin", "--namespace", "default"]);
     let [old_alice, bob, shop] = tokens;
