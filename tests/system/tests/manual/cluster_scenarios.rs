@@ -120,7 +120,9 @@ async fn removed_node_need_not_serve() -> Result<()> {
 #[tokio::test]
 async fn clients_keep_to_the_ttl_limits_of_the_cluster() -> Result<()> {
     let scenario = ". deploy/local/lib/scenario.sh; leasehold limits set ttl-min=5s ttl-max=30s; cluster delay 1 1ms
-        check sh -c 'sleep 5; until $LEASEHOLD_BIN ls | grep -q /lock-; do sleep 1; done'";
+        lists_a_lock() { leasehold ls | grep /lock-; }
+        watch_for_five_seconds() { sleep 5; eventually lists_a_lock; }
+        check watch_for_five_seconds";
     ensure_passes(&["-c", scenario]).await.map(drop)
 }
 
