@@ -5,6 +5,7 @@
 
 pub(crate) mod batch;
 mod counters;
+mod gathering;
 mod in_flight;
 mod pacing;
 mod wall_clock;
@@ -16,6 +17,7 @@ use std::time::Duration;
 use batch::{PendingProposals, ProposalBatch};
 use bytes::Bytes;
 use counters::{CounterRaiser, TokenRaiser};
+use gathering::Gathering;
 use in_flight::{EntryInFlight, InFlightCounts};
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::{LeaderStamp, LogTime, codec};
@@ -67,6 +69,7 @@ pub(crate) struct Proposer {
     /// Commands that were dequeued but are not in an entry yet.
     pending: PendingProposals,
     pacing: Pacer,
+    gathering: Gathering,
     in_flight: Arc<InFlightCounts>,
     /// The leader id (term and node) under which the entries in `in_flight` were proposed.
     leader_stamp: Option<LeaderStamp>,
@@ -102,6 +105,7 @@ impl Proposer {
             proposals,
             pending: PendingProposals::default(),
             pacing: Pacer::default(),
+            gathering: Gathering::default(),
             in_flight: Arc::default(),
             leader_stamp: None,
             last_entry_at: Duration::ZERO,
@@ -212,6 +216,8 @@ impl Proposer {
     }
 
     fn pacing_delay(&mut self) -> Option<Duration> {
+        let present = self.pending.ready.len() + self.in_flight.commands.load(Ordering::Acquire);
+        self.gathering = self.gathering.with_present(present);
         if self.pending.ready.is_empty()
             || self.leadership.network.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD
         {
@@ -219,7 +225,8 @@ impl Proposer {
             return None;
         }
         let now = self.published.clock.monotonic();
-        self.pacing.delay(&self.pending.ready, &self.in_flight, &self.published.state.read(), now)
+        let expected = self.gathering.expected();
+        self.pacing.delay(&self.pending.ready, expected, &self.in_flight, &self.published.state.read(), now)
     }
 
     fn reject_pending(&mut self) {
@@ -348,8 +355,11 @@ impl Proposer {
             return Ok(false);
         };
         (self.last_entry_at, self.last_quorum_contact_at) = (monotonic, monotonic);
-        if !commands.is_empty() {
+        // The commands that the leader adds below have no caller that could come back.
+        let command_count = commands.len();
+        if command_count > 0 {
             self.last_commands_at = monotonic;
+            self.gathering = self.gathering.after_entry(command_count, monotonic);
         }
         if let Some(raise) = self.next_raise(leader, !commands.is_empty(), monotonic) {
             commands.insert(0, raise);
@@ -362,7 +372,7 @@ impl Proposer {
             monotonic,
         ));
         failpoint!("propose::entry::before", pass);
-        self.write_entry(at, leader, ProposalBatch { commands, replies, is_expensive }).await?;
+        self.write_entry(at, leader, ProposalBatch { commands, replies, is_expensive }, command_count).await?;
         failpoint!("propose::entry::after", pass);
         Ok(true)
     }
@@ -384,20 +394,25 @@ impl Proposer {
         self.token_raiser.next_command(published, &self.leadership.network.transport.peer_clocks, monotonic)
     }
 
-    async fn write_entry(&self, at: LogTime, leader: LeaderStamp, batch: ProposalBatch) -> Result<(), RaftStopped> {
+    async fn write_entry(
+        &self,
+        at: LogTime,
+        leader: LeaderStamp,
+        batch: ProposalBatch,
+        command_count: usize,
+    ) -> Result<(), RaftStopped> {
         let ProposalBatch { commands, replies, is_expensive } = batch;
         debug_assert!(leader.node == self.leadership.raft.node_id().0, "a leader stamps entries with its own id");
         debug_assert!(replies.len() <= commands.len(), "every reply belongs to a command");
         let bytes = codec::encode_batch(at, leader, &commands);
         let in_flight = Arc::clone(&self.in_flight);
         in_flight.entries.fetch_add(1, Ordering::AcqRel);
-        in_flight.commands.fetch_add(commands.len(), Ordering::AcqRel);
+        in_flight.commands.fetch_add(command_count, Ordering::AcqRel);
         in_flight.expensive_entries.fetch_add(is_expensive.into(), Ordering::AcqRel);
         // If openraft stops, it drops the callback without calling it. Dropping `entry` then updates the in-flight
         // counts.
         let (proposed_at, leadership) = (histogram::now(), Arc::clone(&self.leadership));
-        let entry =
-            EntryInFlight { in_flight, command_count: commands.len(), is_expensive, replies, proposed_at, leadership };
+        let entry = EntryInFlight { in_flight, command_count, is_expensive, replies, proposed_at, leadership };
         let callback = Callback(Box::new(move |result| entry.complete(result)));
         let request = self.leadership.raft.write(BatchBytes(bytes)).with_leader(leader_id(leader));
         request.responder(callback).await.map_err(|error| {

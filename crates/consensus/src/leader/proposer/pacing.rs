@@ -1,7 +1,8 @@
 //! Delays an entry briefly when more commands are likely to arrive. Across three nodes, an entry costs as much CPU time
 //! as dozens of commands.
 //!
-//! An idle leader delays only commands that would just queue behind other waiters.
+//! An idle leader delays only commands that would just queue behind other waiters, and those that
+//! [`gathering`](super::gathering) expects more commands to join.
 //!
 //! Two alternatives were tried on two cores and rejected:
 //!
@@ -22,7 +23,7 @@ const DELAY_MAX: Duration = Duration::from_millis(3);
 /// delaying would only add latency.
 pub(super) const ROUND_TRIP_THRESHOLD: Duration = Duration::from_millis(10);
 /// An entry with this many commands is not delayed.
-const FULL_BATCH_COMMANDS: usize = 128;
+pub(super) const FULL_BATCH_COMMANDS: usize = 128;
 /// The leader counts as busy with this many entries in flight, or with `BUSY_COMMANDS_MIN` commands in flight.
 const BUSY_ENTRIES_MIN: usize = 2;
 const BUSY_COMMANDS_MIN: usize = 16;
@@ -37,18 +38,20 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// Returns how much longer to delay the `ready` commands, or `None` to propose them now.
+    /// Returns how much longer to delay the `ready` commands, or `None` to propose them now. `expected` is the number
+    /// of commands to wait for even if the leader is idle.
     pub(super) fn delay(
         &mut self,
         ready: &[Proposal],
+        expected: usize,
         in_flight: &InFlightCounts,
         state: &StateMachine,
         now: Duration,
     ) -> Option<Duration> {
         let is_busy = in_flight.entries.load(Ordering::Acquire) >= BUSY_ENTRIES_MIN
             || in_flight.commands.load(Ordering::Acquire) >= BUSY_COMMANDS_MIN;
-        let may_wait =
-            (1..FULL_BATCH_COMMANDS).contains(&ready.len()) && (is_busy || self.are_all_deferrable(ready, state));
+        let may_wait = (1..FULL_BATCH_COMMANDS).contains(&ready.len())
+            && (is_busy || ready.len() < expected || self.are_all_deferrable(ready, state));
         let remaining = may_wait.then(|| (*self.delayed_since.get_or_insert(now) + DELAY_MAX).saturating_sub(now));
         let remaining = remaining.filter(|remaining| !remaining.is_zero());
         if remaining.is_none() {
@@ -85,7 +88,7 @@ mod tests {
             let in_flight =
                 InFlightCounts { entries: entries.into(), commands: commands.into(), ..InFlightCounts::default() };
             pacing
-                .delay(&ready, &in_flight, &state, Duration::from_millis(now_ms))
+                .delay(&ready, 0, &in_flight, &state, Duration::from_millis(now_ms))
                 .map(|remaining| remaining.as_millis())
         };
         assert_eq!(delay_ms(1, (0, 0), 0), None);
@@ -94,5 +97,17 @@ mod tests {
         assert_eq!(delay_ms(1, (2, 2), 10), Some(3));
         assert_eq!(delay_ms(5, (1, BUSY_COMMANDS_MIN), 12), Some(1), "later commands do not extend the delay");
         assert_eq!(delay_ms(5, (2, 2), 13), None);
+    }
+
+    #[test]
+    fn idle_leader_waits_briefly_for_the_expected_commands() {
+        let (mut pacing, state) = (Pacer::default(), StateMachine::new());
+        let mut delay_ms = |ready: usize, now_ms| {
+            let ready: Vec<_> = (0..ready).map(|_| Proposal { command: Bytes::new(), reply: Reply::noop() }).collect();
+            let delay = pacing.delay(&ready, 4, &InFlightCounts::default(), &state, Duration::from_millis(now_ms));
+            delay.map(|remaining| remaining.as_millis())
+        };
+        assert_eq!([delay_ms(1, 0), delay_ms(3, 1), delay_ms(4, 1)], [Some(3), Some(2), None]);
+        assert_eq!([delay_ms(1, 10), delay_ms(3, 13)], [Some(3), None]);
     }
 }
