@@ -1,4 +1,5 @@
-//! Tests the client processes of nemesis runs, in particular the histories that they leave when killed.
+//! Tests the client processes of nemesis runs, in particular the histories that they leave when killed, and
+//! the guard of their namespaces.
 #![allow(clippy::unwrap_used, reason = "tests may panic")]
 
 use std::io::{BufRead, BufReader, Write};
@@ -12,6 +13,7 @@ use leasehold_nemesis::target::Target;
 use leasehold_testkit::checker::{CheckerInput, Invariant, check};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
 use leasehold_testkit::history::{History, Journal, Record, Response};
+use leasehold_testkit::workspace_root;
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
 
 const GRANTS_MIN: u64 = 15;
@@ -119,5 +121,29 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
 #[test]
 fn default_binary_lacks_failpoints_capability() -> Result<()> {
     ensure!(!Target::new(leasehold_binary()?).has_failpoints(), "failpoints were detected");
+    Ok(())
+}
+
+/// A process that leaves the namespaces keeps its whole environment. Here it leaves them for new ones, so that a broken
+/// guard cannot change this machine.
+#[test]
+#[expect(clippy::print_stderr, reason = "reports a skipped test")]
+fn hosts_are_added_only_within_the_namespaces_of_a_rig() -> Result<()> {
+    let probe = "unshare --mount --net --pid --fork ip link add bridge type bridge";
+    if !rustix::process::geteuid().is_root() || !Command::new("sh").args(["-c", probe]).output()?.status.success() {
+        eprintln!("SKIPPED: the test of the rigs' namespaces needs root and iproute2");
+        return Ok(());
+    }
+    let script = workspace_root().join("tests/scripts/lib/namespaces");
+    let add_host = |prefix: &[&str]| {
+        Command::new(&script).arg("run").args(prefix).arg(&script).args(["add", "host", "10.0.0.1"]).output()
+    };
+    let inside = add_host(&[])?;
+    ensure!(inside.status.success(), "{inside:?}");
+    for namespace in ["--net", "--mount", "--pid"] {
+        let outside = add_host(&["unshare", "--fork", namespace])?;
+        let is_rejected = String::from_utf8_lossy(&outside.stderr).contains("the machine's own network");
+        ensure!(!outside.status.success() && is_rejected, "{namespace}: {outside:?}");
+    }
     Ok(())
 }

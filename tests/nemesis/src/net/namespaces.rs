@@ -10,9 +10,6 @@ use leasehold_testkit::workspace_root;
 use super::super::shell::run;
 use super::Host;
 
-/// The script sets this variable for the command that it runs.
-const INSIDE_ENV_VAR: &str = "IN_RIG_NAMESPACES";
-
 fn script() -> PathBuf {
     workspace_root().join("tests/scripts/lib/namespaces")
 }
@@ -21,7 +18,7 @@ fn script() -> PathBuf {
 ///
 /// Cargo cannot reach the network from there, so the new process is given `binary` instead of building it.
 pub fn enter_namespaces(binary: &Path) -> Result<()> {
-    if std::env::var_os(INSIDE_ENV_VAR).is_some() {
+    if run(&[&script().to_string_lossy(), "check"]).is_ok() {
         return Ok(());
     }
     let mut command = Command::new(script());

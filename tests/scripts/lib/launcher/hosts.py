@@ -19,13 +19,14 @@ ISOLATED = [SCRIPT, "run"]
 SCRATCH = Path("/run")
 
 
-def is_isolated() -> bool:
-    return "IN_RIG_NAMESPACES" in os.environ
+def require_isolated() -> None:
+    """Call this before a change to the network or the mounts."""
+    subprocess.run([SCRIPT, "check"], check=True)
 
 
 def isolate() -> None:
     """Starts this script again in new namespaces. Returns only if it is already there."""
-    if not is_isolated():
+    if subprocess.run([SCRIPT, "check"], capture_output=True, check=False).returncode != 0:
         os.execv(SCRIPT, [*ISOLATED, sys.executable, *sys.argv])
 
 
@@ -59,6 +60,7 @@ async def drop_packets(
     Each rule is on the receiving side of a link, because the kernel reports a local drop to the sender's TCP. The receivers
     of the node's packets are `others` and this script.
     """
+    require_isolated()
     receivers: list[Sequence[Word]] = [(), *(other.enter_network for other in others)]
     rules = [(node.enter_network, inbound)] if inbound else []
     rules += [(enter, f"ip saddr {node.peer.ip} {outbound}") for enter in receivers if outbound]

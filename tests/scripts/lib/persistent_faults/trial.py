@@ -13,7 +13,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from launcher.hosts import is_isolated
+from launcher.hosts import require_isolated
 from launcher.processes import output, start_logged
 
 from .faults import FAULTS, Target
@@ -96,7 +96,7 @@ class Probes:
 
 
 async def run(plan: Plan) -> Outcome:
-    assert is_isolated(), "a trial changes mounts and firewall rules, so it needs its own namespaces"
+    require_isolated()
     _cancel_when_runner_exits()
     fault, role = plan.cell.split("/")
     system = SYSTEMS[plan.system](await create_nodes(plan.nodes, Path(plan.logs)))
@@ -193,9 +193,7 @@ async def _start_holders(system: System, first_nodes: dict[str, Node], logs: Pat
     holders = {}
     for suffix, node in first_nodes.items():
         gid = HOLDER_GID_BASE + node.number
-        await output(
-            "nft", f"add rule holders out meta skgid {gid} ip daddr != {node.address} tcp dport {PORTS} reject with tcp reset"
-        )
+        await output("nft", f"add rule holders out meta skgid {gid} ip daddr != {node.address} tcp dport {PORTS} reject with tcp reset")
         for lock, command in system.holder_commands(suffix).items():
             holders[lock] = await start_logged(logs / f"{lock}.log", "setpriv", f"--regid={gid}", "--clear-groups", *command)
     await until("all locks are held", lambda: all(re.search(f"(?m)^{lock}", (logs / f"{lock}.log").read_text()) for lock in holders))
