@@ -6,23 +6,23 @@ import asyncio
 import contextlib
 import json
 import secrets
-import signal
 from pathlib import Path
 from typing import Any, AsyncIterator
 
-from launcher import cluster, processes
+from launcher import processes
 from launcher.cluster import Node, reserve_addresses
+from launcher.local import LocalCluster
 from launcher.processes import CommandError, until
 
 # Longer than any scenario: a lock with this TTL neither expires nor needs a renewal.
 LONG_TTL_MS = 600_000
 
 
-class Cluster(cluster.Cluster):
+class Cluster(LocalCluster):
     """If `secure`, the nodes require TLS and tokens. With `backup`, they restore it without a grace period."""
 
     def __init__(self, binary: Path, directory: Path, secure: bool, backup: Path | None = None) -> None:
-        super().__init__(binary, directory, [])
+        super().__init__(binary, directory)
         self.secure, self.backup = secure, backup
         self.forms_itself = backup is None
         # Held by a scenario that moves the leadership.
@@ -30,10 +30,8 @@ class Cluster(cluster.Cluster):
         self._token = ""
         self._faulty: Node | None = None
 
-    async def start(
-        self, size: int, cleanup: contextlib.AsyncExitStack, redis: bool = False, isolatable: bool = False, default_timeouts: bool = False
-    ) -> None:
-        """If `isolatable`, the nodes have the default election timeouts, and can be partitioned."""
+    async def start(self, size: int, cleanup: contextlib.AsyncExitStack, redis: bool = False, default_timeouts: bool = False) -> None:
+        """Starts nodes that cannot have a `fault`. Enforcing faults doubles the CPU time of an idle node, and most run for long."""
         self.directory.mkdir()
         for number in range(1, size + 1):
             grpc, peer, http = reserve_addresses(3)
@@ -43,11 +41,9 @@ class Cluster(cluster.Cluster):
             await self.enable_tls()
         # Load must not cause elections.
         config = self.directory / "config.toml"
-        config.write_text("" if size == 1 or isolatable or default_timeouts else '[tuning]\nelection-min = "1s"\nelection-max = "2s"\n')
+        config.write_text("" if size == 1 or default_timeouts else '[tuning]\nelection-min = "1s"\nelection-max = "2s"\n')
         for node in self.nodes:
             node.command = self.serve_command(node, "--config", config)
-            if isolatable:
-                node.enable_faults()
             await node.start(cleanup)
         if self.backup:
             await self.cli("cluster", "init", "--from", str(self.backup), "--grace-period", "0s")
@@ -58,25 +54,15 @@ class Cluster(cluster.Cluster):
 
     @contextlib.asynccontextmanager
     async def fault(self, node: Node, kind: str) -> AsyncIterator[None]:
-        """Keeps a node "frozen", or "partitioned" from its peers."""
-        if kind == "frozen":
-            node.process.send_signal(signal.SIGSTOP)
-        else:
-            await self._isolate(node)
+        """Keeps a node "frozen", or "partitioned" from its peers. The cluster must have been started with `up`."""
+        number = str(node.number)
+        await self.verb("stop" if kind == "frozen" else "isolate", number)
         self._faulty = node
         try:
             yield
         finally:
             self._faulty = None
-            if kind == "frozen":
-                node.process.send_signal(signal.SIGCONT)
-            else:
-                await self._isolate(None)
-
-    async def _isolate(self, isolated: Node | None) -> None:
-        """Cuts the links between this node and its peers, and heals all others."""
-        for node in self.nodes:
-            await node.cut_links([peer for peer in self.nodes if peer is not node and isolated in (node, peer)])
+            await (self.verb("cont", number) if kind == "frozen" else self.verb("heal"))
 
     async def restart(self, node: Node, cleanup: contextlib.AsyncExitStack) -> None:
         """Starts a stopped node, and waits until it is ready."""

@@ -2,6 +2,8 @@
 
 It parses plaintext HTTP and WebSocket, and forwards them over TLS if the node requires that. A client's TLS or gRPC is relayed as bytes,
 and then only `delay_s`, `hung`, `Connection.is_hung`, `drops_responses`, `responses_allowed` and `cut` apply to them.
+
+The faults of a local cluster cannot replace it: they affect whole nodes, and a scenario needs single requests and connections.
 """
 
 from __future__ import annotations

@@ -75,7 +75,9 @@ def main(scenarios: Sequence[Scenario]) -> int:
 async def _run(options: Options, scenarios: list[Scenario], languages: list[str], jobs: int) -> int:
     start, task = time.monotonic(), asyncio.current_task()
     assert task
-    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
+    # The nodes of a local cluster have their own sessions, so only the cleanup ends them.
+    for ending in signal.SIGTERM, signal.SIGHUP:
+        asyncio.get_running_loop().add_signal_handler(ending, task.cancel)
     async with contextlib.AsyncExitStack() as cleanup:
         directory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="leasehold-transport-")))
         runner = Runner(Suite(options, directory, cleanup))

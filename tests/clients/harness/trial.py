@@ -67,7 +67,7 @@ class Trial:
     async def own_cluster(self) -> Cluster:
         """Starts three nodes with default settings, which the trial may stop, freeze and isolate."""
         cluster = Cluster(self.suite.options.binary, self.directory / "cluster", secure=False)
-        await cluster.start(3, self.cleanup, isolatable=True)
+        await cluster.up(3, self.cleanup)
         return cluster
 
     def unique(self, name: str) -> str:

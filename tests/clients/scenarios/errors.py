@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import time
 
 from harness import wire
@@ -49,8 +48,7 @@ async def no_quorum(trial: Trial) -> None:
     cluster = await trial.own_cluster()
     nodes = ",".join(map(trial.address, cluster.nodes))
     drivers = [await one.driver(nodes) for one in trial.each_language() if one.uses_http]
-    for node in cluster.nodes[1:]:
-        node.process.send_signal(signal.SIGSTOP)
+    await cluster.verb("stop", "2,3")
     for waiter in [driver.start("orders") for driver in drivers]:
         await waiter.expect("unavailable", containing="quorum")
     for read in [(await trial.new_client(driver, nodes)).command("get", "orders") for driver in drivers]:

@@ -1,4 +1,9 @@
-"""The addresses, command lines and processes of the nodes of a cluster."""
+"""The addresses, command lines and processes of the nodes of a cluster.
+
+A rig that only needs a cluster and its faults uses `local`. The nodes here are children of the rig, for what cluster.sh
+cannot do: hosts and disks of their own, the manual's own commands, and restarts as under systemd. They also serve where
+CPU time matters, because a node of cluster.sh polls for faults and relays its connections to peers.
+"""
 
 from __future__ import annotations
 
@@ -33,12 +38,17 @@ class Address(NamedTuple):
         return f"[{self.ip}]:{self.port}" if ":" in self.ip else f"{self.ip}:{self.port}"
 
 
+def reserve_port(reserved: socket.socket, port: int) -> None:
+    # In this order, the bind fails for a port that is already reserved.
+    reserved.bind(("127.0.0.1", port))
+    reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+
+
 def reserve_addresses(count: int) -> list[Address]:
     """Returns ports on 127.0.0.1 that stay bound until this process exits. On Linux, a server with SO_REUSEADDR can listen on them."""
     sockets = [socket.socket() for _ in range(count)]
     for reserved in sockets:
-        reserved.bind(("127.0.0.1", 0))
-        reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        reserve_port(reserved, 0)
         atexit.register(reserved.close)
     return [Address(*reserved.getsockname()) for reserved in sockets]
 
@@ -63,10 +73,13 @@ class Node:
     def __post_init__(self) -> None:
         self.name = f"node-{self.number}"
         self.log, self.disk = self.directory / f"{self.name}.log", self.directory / self.name
-        self._faults = self.directory / f"{self.name}.faults"
         # Of the processes that exited under `supervise`.
         self.exit_codes: list[int] = []
         self._supervisor: asyncio.Task[None] | None = None
+
+    @property
+    def pid(self) -> int:
+        return self.process.pid
 
     async def start(self, cleanup: contextlib.AsyncExitStack) -> None:
         self.process = await start_logged(self.log, *self.enter_network, *self.command)
@@ -93,22 +106,6 @@ class Node:
                 return
         self.process.send_signal(how)
         await bounded(f"{self.name} exits", self.process.wait())
-
-    def enable_faults(self) -> None:
-        """Makes the node enforce faults as those of a local cluster do, from its next start. This needs no root."""
-        self._faults.write_text("{}")
-        self.command = [*self.command, "--test-faults", self._faults]
-
-    async def cut_links(self, peers: Sequence[Node]) -> None:
-        """Stalls the connections that this node opens to `peers`, and no others. Returns once the node has confirmed that.
-
-        crates/local-cluster/src/faults/node_faults.rs describes the files.
-        """
-        text = json.dumps({"links": {peer.peer.port: {"is_cut": True} for peer in peers}})
-        draft, confirmed = self._faults.with_suffix(".draft"), self._faults.with_suffix(".faults.ack")
-        draft.write_text(text)
-        draft.replace(self._faults)
-        await until(f"{self.name} confirms its faults", lambda: confirmed.exists() and confirmed.read_text() == text, 0.005)
 
     def require_running(self) -> None:
         if self.process.returncode is not None:

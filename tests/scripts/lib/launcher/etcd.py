@@ -1,4 +1,8 @@
-"""Nodes of etcd, for comparisons. A node's `http` is its address for clients."""
+"""Nodes of etcd, for comparisons. A node's `http` is its address for clients.
+
+`leasehold bench` also starts etcd, but only on loopback and for its own load. These nodes serve other clients, or have their
+own hosts.
+"""
 
 from __future__ import annotations
 

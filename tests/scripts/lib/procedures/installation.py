@@ -1,4 +1,7 @@
-"""The machines of one cluster, each with a loopback address and a config file, and the commands of its admin host."""
+"""The machines of one cluster, each with a loopback address and a config file, and the commands of its admin host.
+
+They do not use cluster.sh, because the procedures under test edit the config files and start the nodes themselves.
+"""
 
 from __future__ import annotations
 
