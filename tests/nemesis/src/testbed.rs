@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Write;
 use std::ops::RangeInclusive;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use leasehold_client::{ClientOptions, Setting, SettingChange, SettingKind, Track
 use leasehold_consensus::LEVEL_SERVING_MIN;
 use leasehold_consensus::storage::LogArchive;
 use leasehold_local_cluster::{LocalNode, NodeAddresses};
+use leasehold_testkit::cluster::log_dir;
 use leasehold_testkit::disk::Disk;
 use rustix::process::Signal;
 use tokio::sync::mpsc;
@@ -267,10 +268,6 @@ impl Testbed {
 /// Lets the node support all format levels from its next start.
 pub(super) fn upgrade(node: &mut LocalNode) {
     node.flags.retain(|flag| !flag.to_string_lossy().starts_with(LEVEL_MAX_FLAG));
-}
-
-pub(super) fn log_dir(data_dir: &Path) -> PathBuf {
-    data_dir.join("log")
 }
 
 /// Replaces the file by renaming, so that a concurrent reader sees either the old or the new content.

@@ -11,7 +11,7 @@ use leasehold_testkit::checker::{
     CheckerInput, FinalNodeState, Recovery, Report, TimingBounds, check, check_fencing, check_progress,
 };
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::cluster::dump_raft_log;
+use leasehold_testkit::cluster::{ARCHIVE_ID, dump_raft_log, log_dir};
 use leasehold_testkit::dump::NodeLog;
 use leasehold_testkit::history::{self, History, Journal};
 use leasehold_testkit::phase::{Phase, PhaseTimeline};
@@ -24,7 +24,7 @@ use super::injection::Victim;
 use super::node::{clear_dir, log_tail};
 use super::panics::find_unhandled_panics;
 use super::run::{NODES_MAX, RunOptions};
-use super::testbed::{Testbed, log_dir};
+use super::testbed::Testbed;
 use super::{resource, to_millis};
 
 /// Number of new grants that each client process needs to show that the cluster is available.
@@ -37,8 +37,6 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 const RECOVERY_MARGIN_MS: u64 = 2_500;
 /// How long after its deadline a lease may expire, allowing for a slow machine. Scaled up under CPU contention.
 const EXPIRY_SLACK: Duration = Duration::from_secs(4);
-/// The node id under which the archived log is checked.
-const ARCHIVE_ID: u64 = 0;
 
 /// The final state of each node, by id.
 type FinalStates = BTreeMap<u64, FinalNodeState>;

@@ -91,7 +91,8 @@ impl TestRun {
         permit: Option<SemaphorePermit<'static>>,
     ) -> Result<Self> {
         let seed = test_seed(test);
-        let cluster = Cluster::start(options).await?;
+        let mut cluster = Cluster::start(options).await?;
+        cluster.enable_archive();
         let recorder = Recorder::new();
         let clients = WorkloadOptions { pinned_client_per_endpoint: permit.is_none(), ..WorkloadOptions::new(seed) };
         let workload = Workload::start(&cluster.endpoints(), &clients, &recorder).await?;
@@ -124,20 +125,19 @@ impl TestRun {
     /// Ends the run and checks it. All faults must have ended.
     ///
     /// The cluster must make progress, all nodes must converge, and every invariant must hold on the history and the
-    /// logs. Each of `required_invariants` must have been exercised at least once, C6 only if a log is complete.
+    /// logs. Each of `required_invariants` must have been exercised at least once.
     #[expect(clippy::print_stderr, reason = "prints the run's summary")]
     pub async fn finish(mut self, required_invariants: &[Invariant]) -> Result<()> {
-        let (checker_input, recovery) = self.collect_checker_input().await?;
+        let (mut checker_input, recovery) = self.collect_checker_input().await?;
+        if !checker_input.node_logs.iter().any(NodeLog::is_complete) {
+            let archived = self.cluster.dump_archived_log(&checker_input.node_logs).await?;
+            ensure!(archived.is_complete(), "the archived log does not begin with the first entry");
+            checker_input.node_logs.push(archived);
+        }
         let mut report = check(&checker_input);
         check_progress(&recovery, &mut report);
         eprintln!("{report}");
-        // Each start opens a new log segment, so a node purges its log after two restarts. If all nodes have, C6 cannot
-        // fail, and whether it has anything to check depends on when the last snapshot was taken.
-        let has_complete_log = checker_input.node_logs.iter().any(NodeLog::is_complete);
-        let are_covered = required_invariants
-            .iter()
-            .filter(|invariant| has_complete_log || **invariant != Invariant::C6)
-            .all(|invariant| report.checked_count(*invariant) > 0);
+        let are_covered = required_invariants.iter().all(|invariant| report.checked_count(*invariant) > 0);
         if report.is_clean() && are_covered {
             return Ok(());
         }

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
+use leasehold_testkit::cluster::log_dir;
 use tokio::time::timeout;
 
 use super::super::node::{clear_dir, log_tail, sync_file_system};
-use super::super::testbed::{Testbed, log_dir};
+use super::super::testbed::Testbed;
 
 /// Timeout for a status request.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(150);

@@ -41,9 +41,7 @@ async fn wiped_nodes_rejoin_under_load() -> Result<()> {
     for id in [leader, others[0], others[1], leader] {
         wipe_and_rejoin(&mut run, id).await?;
     }
-    // C6 is not required here: it looks for acknowledged entries in the logs, and a snapshot may have replaced all of
-    // them.
-    run.finish(&[C1, C2, C3, C4, C7, C11]).await
+    run.finish(&[C1, C2, C3, C4, C6, C7, C11]).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

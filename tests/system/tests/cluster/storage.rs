@@ -8,8 +8,9 @@ use leasehold_client::{Client, ClientOptions};
 use leasehold_system_tests::{TestRun, acquire_cluster_permit, test_seed};
 use leasehold_testkit::checker::Invariant::{C1, C2, C4, C6, C7, C11};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
+use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::seq::SliceRandom;
 use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
 
 /// Sets the soft limit on open files for a process and returns the previous limit.
@@ -28,12 +29,10 @@ async fn invariants_hold_when_killed_during_snapshot_or_checkpoint() -> Result<(
     let name = "invariants_hold_when_killed_during_snapshot_or_checkpoint";
     let mut run = TestRun::start_with("files", name, options_with_tuning(&tuning)).await?;
     let mut rng = StdRng::seed_from_u64(run.seed());
-    // Each start opens a new log segment, so a node purges its log after two restarts. One node is spared, because the
-    // checker needs a complete log to find a lost write (C6).
-    let mut victims = run.cluster.ids();
-    victims.remove(rng.random_range(0..victims.len()));
-    for _ in 0..6 {
-        let victim = victims[rng.random_range(0..victims.len())];
+    // Each node restarts twice, and so purges its log. The checker then needs the archive to find a lost write (C6).
+    let mut victims = run.cluster.ids().repeat(2);
+    victims.shuffle(&mut rng);
+    for victim in victims {
         let fault = run.begin_fault("kill -9", Some(victim));
         let before = file_sizes(&run.cluster.node(victim).data_dir().join("snapshots"));
         let is_writing =

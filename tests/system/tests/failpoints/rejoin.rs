@@ -1,7 +1,7 @@
 //! Failpoints hit while a node that lost its data rejoins the cluster.
 
 use anyhow::{Context, Result};
-use leasehold_testkit::checker::Invariant::{C1, C2, C7, C11};
+use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
 
 use super::harness::{FailpointEffect, Harness, frequent_snapshot_options, report_failpoint};
 
@@ -58,6 +58,5 @@ async fn survives_crashes_during_rejoin() -> Result<()> {
     for point in LEADER_CASES {
         harness.wipe_follower_and_rejoin(point, true).await?;
     }
-    // C6 can fail only on a complete log, and these logs are purged.
-    harness.run.finish(&[C1, C2, C7, C11]).await
+    harness.run.finish(&[C1, C2, C6, C7, C11]).await
 }

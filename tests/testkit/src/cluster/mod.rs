@@ -3,6 +3,7 @@
 //! Dropping a [`Cluster`] kills every process that it started. All waits poll for a condition instead of sleeping for a
 //! fixed time.
 
+mod archive;
 mod binary;
 mod http;
 mod node;
@@ -10,6 +11,7 @@ mod ports;
 mod proxy;
 mod status;
 
+pub use archive::{ARCHIVE_ID, log_dir};
 pub use binary::{client_example_binary, leasehold_binary, leasehold_binary_with_failpoints, profile_dir};
 pub use http::send_http;
 pub use node::{Node, dump_raft_log, last_lines, send_signal, terminate};
@@ -29,6 +31,7 @@ use leasehold_platform::tls::{ClientTls, read_secrets};
 use leasehold_proto::v1::StatusResponse;
 use tempfile::TempDir;
 
+use self::archive::SharedArchive;
 use crate::checker::{FinalNodeState, Recovery};
 use crate::clock::Moment;
 use crate::disk::Disk;
@@ -81,6 +84,7 @@ impl Default for ClusterOptions {
 pub struct Cluster {
     nodes: BTreeMap<u64, Node>,
     dialer: Dialer,
+    archive: SharedArchive,
     dir: TempDir,
 }
 
@@ -144,7 +148,7 @@ impl Cluster {
             }
             nodes.insert(id, node);
         }
-        Ok(Self { nodes, dialer, dir })
+        Ok(Self { nodes, dialer, archive: SharedArchive::default(), dir })
     }
 
     /// Returns the node with this id.
@@ -420,6 +424,21 @@ impl Cluster {
         }
         NodeLog::propagate_commits(&mut logs);
         Ok(logs)
+    }
+
+    /// From now on, keeps the entries that the nodes purge, for [`Cluster::dump_archived_log`].
+    pub fn enable_archive(&mut self) {
+        self.nodes.values_mut().for_each(|node| node.set_archive(self.archive.clone()));
+    }
+
+    /// Returns the complete log, which shares its entries with `others`. All nodes must have stopped gracefully, so that
+    /// their logs record the last commit.
+    pub async fn dump_archived_log(&self, others: &[NodeLog]) -> Result<NodeLog> {
+        self.nodes.values().for_each(Node::archive_log);
+        let data_dir = self.dir.path().join("archive");
+        self.archive.write(&data_dir).await?;
+        let binary = self.nodes.values().next().context("there is a node")?.binary();
+        dump_raft_log(binary, ARCHIVE_ID, &data_dir, &data_dir.with_extension("dump"), others)
     }
 
     /// Returns the end of every node's output, for error messages.

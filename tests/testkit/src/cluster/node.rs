@@ -10,6 +10,7 @@ use anyhow::{Context, Result, bail, ensure};
 use leasehold_local_cluster::LocalNode;
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 
+use super::archive::SharedArchive;
 use crate::clock::Moment;
 use crate::disk::Disk;
 use crate::dump::NodeLog;
@@ -30,6 +31,8 @@ pub struct Node {
     startup_failpoints: Vec<(String, String)>,
     extra_args: Vec<String>,
     waits_for_init: bool,
+    /// Receives the log before a start or a wipe can remove any of it.
+    archive: Option<SharedArchive>,
     /// The dedicated disk that holds the data directory, if any. Dropped after the process is killed.
     disk: Option<Disk>,
 }
@@ -43,6 +46,7 @@ impl Node {
             startup_failpoints: Vec::new(),
             extra_args: Vec::new(),
             waits_for_init: false,
+            archive: None,
             disk: None,
         }
     }
@@ -52,7 +56,17 @@ impl Node {
         let dir = self.process.log_path.parent().context("its log is in a directory")?;
         let mut process = LocalNode::new(id, &self.process.program, dir, None, false)?;
         process.flags.clone_from(&self.cluster_flags);
-        Ok(Self::new(process))
+        Ok(Self { archive: self.archive.clone(), ..Self::new(process) })
+    }
+
+    pub(super) fn set_archive(&mut self, archive: SharedArchive) {
+        self.archive = Some(archive);
+    }
+
+    pub(super) fn archive_log(&self) {
+        if let Some(archive) = &self.archive {
+            archive.add(self.data_dir());
+        }
     }
 
     /// Assigns a new peer port, effective from the next start.
@@ -70,6 +84,10 @@ impl Node {
     /// Sets the peer list, effective from the next start.
     pub(super) fn set_peers(&mut self, peers: &str) {
         peers.clone_into(&mut self.process.peers);
+    }
+
+    pub(super) fn binary(&self) -> &Path {
+        &self.process.program
     }
 
     /// Sets the server binary, effective from the next start.
@@ -166,6 +184,7 @@ impl Node {
 
     pub fn start(&mut self) -> Result<()> {
         ensure!(self.pid().is_none(), "node {} is already running", self.id());
+        self.archive_log();
         self.process.flags = self.cluster_flags.iter().cloned().chain(self.extra_args.iter().map(Into::into)).collect();
         self.process.flags.extend(self.waits_for_init.then(|| "--bootstrap=false".into()));
         let failpoints: Vec<_> =
@@ -215,6 +234,7 @@ impl Node {
     /// Removes the data directory. The node must not be running.
     pub fn wipe(&mut self) -> Result<()> {
         ensure!(self.pid().is_none(), "node {} is running", self.id());
+        self.archive_log();
         Ok(fs::remove_dir_all(&self.process.data_dir)?)
     }
 
