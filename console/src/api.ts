@@ -219,7 +219,6 @@ export interface ConsoleStatus {
 export interface RedisRejections {
   entries: RedisRejection[];
   unreachable_nodes: number[];
-  outdated_nodes: number[];
 }
 
 export interface RedisRejection {

@@ -6,10 +6,7 @@ import { pluralize } from "./words.js";
 /** The Redis commands that the nodes have rejected. Renders nothing if there are none. */
 export function RejectionList({ rejections, fetchedAt }: { rejections: RedisRejections; fetchedAt: number }) {
   if (!rejections.entries.length) return null;
-  const missing = [
-    ...rejections.unreachable_nodes.map((node) => `node ${node} (unreachable)`),
-    ...rejections.outdated_nodes.map((node) => `node ${node} (older version)`),
-  ];
+  const missing = rejections.unreachable_nodes.map((node) => `node ${node} (unreachable)`);
   return (
     <section class="rejections" aria-label="Rejected Redis commands">
       <h2>Rejected Redis commands</h2>

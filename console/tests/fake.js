@@ -315,7 +315,7 @@ const HANDLERS = {
       unavailable_reason: state.problem,
       failures_tolerated: state.problem ? null : left,
       secret_round: null,
-      redis_rejections: { entries: state.rejections, unreachable_nodes: state.unreachable, outdated_nodes: [] },
+      redis_rejections: { entries: state.rejections, unreachable_nodes: state.unreachable },
       nodes: ids.map(node),
       console: { node_id: 2, principal: null, requires_tokens: state.required, has_password: true, has_admin_token: true },
     };

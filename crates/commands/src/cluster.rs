@@ -133,10 +133,7 @@ fn state_check_text(node: &NodeStatus) -> String {
 /// Lists the nodes by build. Returns `None` if all nodes that are up run the same build.
 fn build_mismatch_text(nodes: &[NodeStatus]) -> Option<String> {
     let builds = group_nodes_by(nodes, |node| node.version.as_str());
-    let describe = |(version, nodes): (&&str, &String)| {
-        let version = if version.is_empty() { "unknown version" } else { version };
-        format!("{version} ({nodes})")
-    };
+    let describe = |(version, nodes): (&&str, &String)| format!("{version} ({nodes})");
     (builds.len() > 1).then(|| builds.iter().map(describe).collect::<Vec<_>>().join(", "))
 }
 
@@ -169,10 +166,7 @@ mod tests {
         let node = |id, up, version: &str| NodeStatus { id, up, version: version.to_owned(), ..Default::default() };
         let describe = |nodes: &[NodeStatus]| build_mismatch_text(nodes).unwrap_or_default();
         assert_eq!(describe(&[node(1, true, "1.2.0"), node(2, true, "1.2.0"), node(3, false, "")]), "");
-        assert_eq!(describe(&[node(1, true, ""), node(2, true, "")]), "", "an old node omits all versions");
         let mixed = [node(1, true, "1.2.0"), node(2, true, "1.1.0"), node(3, true, "1.2.0")];
         assert_eq!(describe(&mixed), "1.1.0 (node 2), 1.2.0 (nodes 1, 3)");
-        let old = [node(1, true, ""), node(2, true, "1.2.0")];
-        assert_eq!(describe(&old), "unknown version (node 1), 1.2.0 (node 2)");
     }
 }

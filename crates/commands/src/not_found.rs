@@ -34,7 +34,7 @@ struct Matches {
     is_partial: bool,
 }
 
-/// The cluster lists only the namespaces that the client may read. An error, as from an older node, ends the search.
+/// The cluster lists only the namespaces that the client may read. An error ends the search.
 async fn search(client: &Client, prefix: &str, filter: impl Fn(&LockInfo) -> bool) -> Matches {
     let (mut matches, mut page_token) = (Matches::default(), String::new());
     for _ in 0..PAGES_MAX {

@@ -46,12 +46,12 @@ struct NodeJson<'a> {
     /// The log index at which the states diverged. `None` if they never did.
     #[serde(rename = "differs_at")]
     divergence_index: Option<u64>,
-    /// The node's software version. `None` if the node is unreachable or does not report it.
+    /// The node's software version. `None` if the node is unreachable.
     version: Option<&'a str>,
     /// Distinguishes builds of the same version. `None` if the node is unreachable.
     build: Option<&'a str>,
-    /// The node's Raft id. `None` if the responding node is too old to report it.
-    member_id: Option<u64>,
+    /// The node's Raft id.
+    member_id: u64,
     /// The percentage of the log that the node has received, while it is joining.
     #[serde(rename = "catching_up")]
     catch_up_percent: Option<u32>,
@@ -92,7 +92,7 @@ impl<'a> From<&'a NodeStatus> for NodeJson<'a> {
             divergence_index: node.differs_at,
             version: non_empty(version),
             build: non_empty(build),
-            member_id: (node.member_id != 0).then_some(node.member_id),
+            member_id: node.member_id,
             catch_up_percent: node.catching_up,
             encryption: non_empty(&node.encryption),
             secrets: (!node.secrets.is_empty()).then_some(&node.secrets),

@@ -9,7 +9,6 @@ use crate::non_empty;
 pub(crate) struct RedisRejectionsJson<'a> {
     entries: Vec<RedisRejectionJson<'a>>,
     unreachable_nodes: &'a [u64],
-    outdated_nodes: &'a [u64],
 }
 
 #[derive(Debug, Serialize)]
@@ -27,8 +26,8 @@ struct RedisRejectionJson<'a> {
 }
 
 impl<'a> From<&'a RedisRejections> for RedisRejectionsJson<'a> {
-    fn from(RedisRejections { entries, unreachable_nodes, outdated_nodes }: &'a RedisRejections) -> Self {
-        Self { entries: entries.iter().map(Into::into).collect(), unreachable_nodes, outdated_nodes }
+    fn from(RedisRejections { entries, unreachable_nodes }: &'a RedisRejections) -> Self {
+        Self { entries: entries.iter().map(Into::into).collect(), unreachable_nodes }
     }
 }
 

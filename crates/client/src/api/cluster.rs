@@ -125,8 +125,7 @@ pub async fn cluster_backup(options: &ClientOptions) -> Result<String, Error> {
 }
 
 /// Shortens the grace period of a restored cluster to `length`, counted from the restore, and returns how much of it
-/// remains, or `None` if the cluster was not restored. It must still outlast the leases of the lost cluster. Older
-/// nodes do not support this call.
+/// remains, or `None` if the cluster was not restored. It must still outlast the leases of the lost cluster.
 pub async fn shorten_grace_period(options: &ClientOptions, length: Duration) -> Result<Option<Duration>, Error> {
     let request = ShortenGracePeriodRequest { length_ms: Some(length.as_millis().try_into().unwrap_or(u64::MAX)) };
     let call = |mut node: ClusterClient| async move { node.shorten_grace_period(request).await };

@@ -36,8 +36,7 @@ type StatusResult = Result<StatusResponse, String>;
 /// The receiving side of a stream to one node.
 pub(crate) struct InboundStream {
     pub(crate) responses: tonic::Streaming<ConnectResponse>,
-    /// The node's cluster id, or `None` if the cluster has not been bootstrapped yet or the node is too old to report
-    /// it.
+    /// The node's cluster id, or `None` if the cluster has not been bootstrapped yet.
     pub(crate) cluster_id: Option<String>,
     /// The stream's credentials. All operations on a stream use the access token that it was opened with.
     pub(crate) bearer: Bearer,

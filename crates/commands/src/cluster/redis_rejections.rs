@@ -15,8 +15,7 @@ pub(super) fn summary(rejections: &RedisRejections) -> Vec<String> {
     if entries.len() > lines.len() {
         lines.push(format!("showing {} of {} Redis rejections: use -o json for all", lines.len(), entries.len()));
     }
-    let missing = [(&rejections.unreachable_nodes, "unreachable"), (&rejections.outdated_nodes, "older version")];
-    let missing = missing.iter().flat_map(|(nodes, why)| nodes.iter().map(move |node| format!("node {node} ({why})")));
+    let missing = rejections.unreachable_nodes.iter().map(|node| format!("node {node} (unreachable)"));
     let missing = missing.collect::<Vec<_>>().join(", ");
     if !entries.is_empty() && !missing.is_empty() {
         lines.push(format!("Redis rejections do not include {missing}"));

@@ -15,7 +15,7 @@ use crate::{diagnose, print_result};
 struct ExtendedTopJson<'a> {
     #[serde(flatten)]
     top: TopJson<'a>,
-    /// `None` if the node is too old to report it.
+    /// `None` if the call for it has failed.
     latency: Option<&'a Diagnosis>,
     /// `None` if no node has returned the status.
     health: Option<&'a HealthReport>,

@@ -69,7 +69,6 @@ pub(super) fn missing_nodes_text(missing: &[u64], status: &StatusResponse) -> St
     missing.iter().map(describe).collect::<Vec<_>>().join(", ")
 }
 
-/// A node that is too old to report its version has no numbers, which sorts first.
 fn version_numbers(version: &str) -> Vec<u64> {
     version.split(['.', '-', '+']).take(3).map_while(|number| number.parse().ok()).collect()
 }
@@ -85,7 +84,6 @@ mod tests {
         for (up, version, reason) in [
             (false, "", "unreachable"),
             (true, "0.9.0+abc", "older version"),
-            (true, "", "older version"),
             (true, "0.10.0+abc", "no response in time"),
             (true, "1.0.0", "no response in time"),
         ] {

@@ -22,7 +22,7 @@ const QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 pub enum PeerQueryError {
     /// The node is down, is starting or stopping, or did not respond in time.
     Unreachable,
-    /// The node's version does not have this query.
+    /// The node's version does not have this query, as during a rolling upgrade. The connection remains usable.
     Unsupported,
 }
 

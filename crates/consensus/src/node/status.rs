@@ -70,7 +70,7 @@ pub struct NodeState {
     pub hash_agreement: Option<PeerAgreement>,
     /// Whether the node responded within a short timeout.
     pub is_up: bool,
-    /// The build version. Empty if the node did not respond or did not report it.
+    /// The build version. Empty if the node did not respond.
     pub version: String,
     /// The TLS mode of the node's ports: `none`, `optional` or `required`. Empty if not reported.
     pub encryption: String,

@@ -4,7 +4,6 @@ mod table;
 
 use std::net::SocketAddr;
 
-use leasehold_consensus::PeerQueryError;
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Role, truncated};
@@ -67,8 +66,7 @@ impl CallHandler {
             let with_node = |entry| v1::RedisRejection { nodes: vec![node], ..entry };
             match response {
                 Ok(response) => all.entries.extend(response.entries.into_iter().map(with_node)),
-                Err(PeerQueryError::Unreachable) => all.unreachable_nodes.push(node),
-                Err(PeerQueryError::Unsupported) => all.outdated_nodes.push(node),
+                Err(_) => all.unreachable_nodes.push(node),
             }
         }
         merge_entries(&mut all.entries);

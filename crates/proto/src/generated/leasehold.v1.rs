@@ -2575,8 +2575,6 @@ pub struct RedisRejections {
     pub entries: ::prost::alloc::vec::Vec<RedisRejection>,
     #[prost(uint64, repeated, tag = "2")]
     pub unreachable_nodes: ::prost::alloc::vec::Vec<u64>,
-    #[prost(uint64, repeated, tag = "3")]
-    pub outdated_nodes: ::prost::alloc::vec::Vec<u64>,
 }
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

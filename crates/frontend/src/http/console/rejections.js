@@ -5,10 +5,7 @@ import { pluralize } from "./words.js";
 export function RejectionList({ rejections, fetchedAt }) {
  if (!rejections.entries.length)
   return null;
- const missing = [
-  ...rejections.unreachable_nodes.map((node) => `node ${node} (unreachable)`),
-  ...rejections.outdated_nodes.map((node) => `node ${node} (older version)`),
- ];
+ const missing = rejections.unreachable_nodes.map((node) => `node ${node} (unreachable)`);
  return (h("section", { class: "rejections", "aria-label": "Rejected Redis commands" },
   h("h2", null, "Rejected Redis commands"),
   h("p", { class: "dim" }, "Some libraries ignore these errors. An entry is removed a day after its last occurrence."),
