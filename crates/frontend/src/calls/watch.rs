@@ -150,6 +150,14 @@ impl CallHandler {
 }
 
 impl AuthorizedWatch {
+    /// Selects other locks of the watch's namespace. See [`Watcher::set_target`].
+    pub(crate) fn set_target(&mut self, target: WatchTarget) {
+        let stays_in_scope =
+            matches!(self.scope, WatchScope::Namespace(_)) && !matches!(target, WatchTarget::Session(_));
+        assert!(stays_in_scope, "the watch was authorized for one namespace");
+        self.watcher.set_target(target);
+    }
+
     async fn wait_for_throttle(&mut self) -> CallResult<()> {
         if let Some(until) = self.paused_until {
             // Yield even if the pause is over, so that a watch that always has events does not starve other tasks.

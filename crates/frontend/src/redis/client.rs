@@ -241,14 +241,18 @@ impl RedisClient {
         command: &Subscription,
     ) -> Result<Reply> {
         self.subscriptions.check_limits(command)?;
-        let mut replies = Vec::new();
-        if command.is_subscribe && self.port_kind == PortKind::Data && !is_sentinel_subscription(command) {
+        let is_for_locks =
+            command.is_subscribe && self.port_kind == PortKind::Data && !is_sentinel_subscription(command);
+        if is_for_locks {
             self.watch_releases(server, account).await?;
+        }
+        let mut replies = vec![self.subscriptions.handle_command(server, self.sentinel_client(), command).await];
+        // Read the state only once the new channels are watched, so that no release falls between the two.
+        if is_for_locks {
             let state = server.calls.node().state();
             let is_free = |name: &str| state.holder_summary(&account.namespace, name) == HolderSummary::Free;
-            replies = Subscriptions::missed_releases(command, is_free);
+            replies.extend(Subscriptions::missed_releases(command, is_free));
         }
-        replies.insert(0, self.subscriptions.handle_command(server, self.sentinel_client(), command).await);
         Ok(Reply::Multiple(replies))
     }
 

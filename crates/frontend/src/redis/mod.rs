@@ -28,6 +28,7 @@
 
 mod accounts;
 mod blocking;
+mod channel_locks;
 mod client;
 mod connection;
 mod connectivity;

@@ -9,9 +9,10 @@
 use std::future::pending;
 
 use bytes::Bytes;
-use leasehold_proto::v1::{EventType, WatchEvent, WatchRequest};
+use leasehold_proto::v1::WatchRequest;
 use leasehold_redis::{Reply, Subscription, glob};
 
+use super::channel_locks::{self, REDISSON_CHANNEL_PREFIX, is_channel_for_lock, literal_prefix};
 use super::errors::{CommandError, Result};
 use super::sentinel::{MASTER_CHANNELS, MasterEvent, MasterWatcher, SentinelClient};
 use super::server::RedisServer;
@@ -26,7 +27,6 @@ const CHANNEL_BYTES_MAX: usize = 1024;
 /// Sentinel channels that clients subscribe to and that do not start with `+` or `-`.
 const UNPREFIXED_SENTINEL_CHANNELS: [&[u8]; 4] =
     [b"switch-master", b"fix-slave-config", b"failover-end", b"failover-end-for-timeout"];
-const REDISSON_CHANNEL_PREFIX: &[u8] = b"redisson_lock__channel:";
 /// The payload on which Redisson wakes a waiter.
 const REDISSON_UNLOCK_MESSAGE: &str = "0";
 
@@ -34,7 +34,7 @@ const REDISSON_UNLOCK_MESSAGE: &str = "0";
 #[derive(Default)]
 pub(super) struct Subscriptions {
     channels: Vec<Channel>,
-    /// Watches the client's namespace while it is subscribed to releases.
+    /// Watches the locks of `channels` while the client is subscribed to releases.
     release_watch: Option<AuthorizedWatch>,
     /// Watches the client's master while it is subscribed to master changes.
     master_watcher: Option<MasterWatcher>,
@@ -67,7 +67,7 @@ impl Subscriptions {
         Err(CommandError::rejected("channel", problem))
     }
 
-    /// Starts watching the namespace for releases, unless a watch is already running.
+    /// Starts watching for releases in the namespace, unless a watch is already running.
     pub(super) async fn ensure_watch(
         &mut self,
         server: &RedisServer,
@@ -78,8 +78,16 @@ impl Subscriptions {
         if self.release_watch.is_none() {
             let request = WatchRequest { namespace: namespace.to_owned(), ..Default::default() };
             self.release_watch = Some(server.calls.watch(request, time, client).await?);
+            self.update_watch_target();
         }
         Ok(())
+    }
+
+    fn update_watch_target(&mut self) {
+        if let Some(watch) = &mut self.release_watch {
+            let channels = self.channels.iter().map(|channel| (&*channel.name, channel.is_pattern));
+            watch.set_target(channel_locks::watch_target(channels));
+        }
     }
 
     /// Stops watching for releases. Returns whether a watch was running.
@@ -114,6 +122,7 @@ impl Subscriptions {
         if self.channels.is_empty() {
             self.release_watch = None;
         }
+        self.update_watch_target();
         Reply::Multiple(replies)
     }
 
@@ -167,12 +176,7 @@ impl Subscriptions {
 async fn next_freed_locks(watcher: &mut Option<AuthorizedWatch>) -> Result<Vec<String>, CallError> {
     let Some(watcher) = watcher else { return pending().await };
     let response = watcher.next().await?;
-    Ok(response.events.into_iter().filter(is_release).map(|event| event.name).collect())
-}
-
-fn is_release(event: &WatchEvent) -> bool {
-    use EventType::{Expired, ForceReleased, Lost, Released};
-    matches!(event.r#type(), Released | Expired | ForceReleased | Lost)
+    Ok(response.events.into_iter().map(|event| event.name).collect())
 }
 
 /// Waits for the client's master to change. Never resolves if there is no watcher.
@@ -201,11 +205,7 @@ impl Channel {
             }
             return is_channel_for_lock(&self.name, lock).then(|| self.message(&self.name, lock));
         }
-        let prefix = self.name.strip_suffix(b"*")?;
-        if prefix.iter().any(|byte| matches!(byte, b'*' | b'?' | b'[' | b'\\')) {
-            return None;
-        }
-        let channel = [prefix, lock.as_bytes()].concat();
+        let channel = [literal_prefix(&self.name)?, lock.as_bytes()].concat();
         is_channel_for_lock(&channel, lock).then(|| self.message(&channel, lock))
     }
 
@@ -243,20 +243,56 @@ pub(super) fn is_sentinel_subscription(subscription: &Subscription) -> bool {
     subscription.names.iter().all(is_sentinel_channel)
 }
 
-/// Returns whether a channel announces the releases of `lock`. The channel name must start with the part of the lock
-/// name before its first colon, and end with the full lock name. For example, `orders-channel:orders:7` belongs to the
-/// lock `orders:7`.
-fn is_channel_for_lock(channel: &[u8], lock: &str) -> bool {
-    let prefix = lock.split(':').next().unwrap_or(lock);
-    channel.len() > lock.len() && channel.starts_with(prefix.as_bytes()) && channel.ends_with(lock.as_bytes())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::watch::WatchTarget;
 
     fn channel(name: &'static str, is_pattern: bool) -> Channel {
         Channel::new(name.as_bytes(), is_pattern)
+    }
+
+    fn is_watched(target: &WatchTarget, lock: &str) -> bool {
+        let WatchTarget::Releases { locks, prefixes } = target else { panic!("{target:?}") };
+        locks.contains(lock) || prefixes.iter().any(|prefix| lock.starts_with(prefix))
+    }
+
+    /// Tries all short names of the characters that matter.
+    #[test]
+    fn every_lock_that_a_channel_announces_is_watched() {
+        let mut names = vec![String::new()];
+        for shorter in 0..31 {
+            names.extend(['a', 'é', ':', '{', '}'].map(|last| format!("{}{last}", names[shorter])));
+        }
+        for name in &names {
+            let redisson = format!("redisson_lock__channel:{name}");
+            for (name, is_pattern) in [(name.clone(), false), (redisson, false), (format!("{name}*"), true)] {
+                let channel = Channel::new(name.as_bytes(), is_pattern);
+                let target = channel_locks::watch_target([(name.as_bytes(), is_pattern)].into_iter());
+                for lock in names[1..].iter().filter(|lock| channel.release_message(lock).is_some()) {
+                    assert!(is_watched(&target, lock), "{name:?} misses {lock:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn other_locks_are_watched_only_if_the_channels_need_too_many_names() {
+        let channels: [(&[u8], bool); 3] =
+            [(b"redisson_lock__channel:{job}", false), (b"orders-channel:orders:7", false), (b"app-channel:*", true)];
+        let target = channel_locks::watch_target(channels.into_iter());
+        for (lock, expected) in [
+            ("job", true),
+            ("job2", false),
+            ("orders:7", true),
+            ("orders:8", false),
+            ("app:1", true),
+            ("apple:1", false),
+        ] {
+            assert_eq!(is_watched(&target, lock), expected, "{lock}");
+        }
+        let repetitive = [b'a'; CHANNEL_BYTES_MAX];
+        assert!(is_watched(&channel_locks::watch_target([(&repetitive[..], false)].into_iter()), "job2"));
     }
 
     #[test]

@@ -11,7 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::entry_events::EntryEvents;
-use super::filter::WatchFilter;
+use super::filter::{WatchFilter, WatchTarget};
 use super::index::{WatchIndex, WatchSignal};
 use super::loss_reasons::LossReasonCache;
 use super::ring::{EventChunk, EventGap, EventRing, RingLimits, last_revision_of};
@@ -147,7 +147,7 @@ impl EventBus {
             return Err(CallError::LimitReached { limit: "watches_max", max: self.watches_max });
         }
         let signal = Arc::new(WatchSignal::default());
-        let key = index.insert(&filter, Arc::clone(&signal));
+        let key = index.insert(&filter, &signal);
         // Store this before the watch reads the ring, so that apply sees the watch whenever it adds an event that the
         // read missed.
         self.watch_count.store(index.len(), Ordering::SeqCst);
@@ -204,6 +204,16 @@ impl ApplyObserver for EventBus {
         self.ring.lock().reset_after(state.last_applied().map_or(0, |entry| entry.index), state.event_revision_bound());
         self.wall_clock_map.lock().restart_after(state.last_applied().map_or(0, |entry| entry.index));
         self.new_events.notify_one();
+    }
+}
+
+impl WatchRegistration {
+    /// Replaces the target. No event that both targets match is missed.
+    pub(super) fn set_target(&mut self, target: WatchTarget) {
+        let mut index = self.event_bus.watch_index.lock();
+        index.remove(&self.filter, self.key);
+        self.filter.target = target;
+        self.key = index.insert(&self.filter, &self.signal);
     }
 }
 

@@ -1,7 +1,9 @@
 //! Filters that select the events of a watch.
 
+use std::collections::BTreeSet;
+
 use leasehold_proto::v1;
-use leasehold_state_machine::{Event, LeaseId};
+use leasehold_state_machine::{Event, EventKind, LeaseId};
 
 use crate::convert;
 
@@ -24,6 +26,8 @@ pub(crate) enum WatchTarget {
     Session(LeaseId),
     /// All locks and sessions of the namespace.
     Namespace,
+    /// Only the ends of grants: of these locks, and of those whose names start with one of these prefixes.
+    Releases { locks: BTreeSet<String>, prefixes: BTreeSet<String> },
 }
 
 impl WatchFilter {
@@ -42,6 +46,13 @@ impl WatchFilter {
             WatchTarget::Prefix(prefix) => {
                 if event.kind.any_name_matches(|name| name.starts_with(prefix)) {
                     convert::push_watch_events(event, |name| name.starts_with(prefix), out);
+                }
+            }
+            WatchTarget::Releases { locks, prefixes } => {
+                if let EventKind::GrantEnded { name, .. } = &event.kind
+                    && (locks.contains(name) || prefixes.iter().any(|prefix| name.starts_with(prefix)))
+                {
+                    convert::push_watch_events(event, |_| true, out);
                 }
             }
         }

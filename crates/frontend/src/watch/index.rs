@@ -6,6 +6,7 @@
 //! The watches of a lock are notified in key order, which keeps simulations deterministic.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Bound;
 use std::sync::Arc;
 
 use leasehold_state_machine::{Event, LeaseId, Revision};
@@ -41,18 +42,20 @@ impl WatchSignal {
 
 type Signals = BTreeMap<u64, Arc<WatchSignal>>;
 
+/// Where the watches of a namespace are filed. A watch can be filed under several locks and prefixes.
 #[derive(Debug, Default)]
 struct NamespaceWatches {
-    locks: HashMap<String, Signals>,
-    /// Watches on a prefix, or on the whole namespace if the prefix is `None`.
-    prefix_watches: BTreeMap<u64, (Option<String>, Arc<WatchSignal>)>,
+    locks: BTreeMap<Vec<u8>, Signals>,
+    prefixes: BTreeMap<Vec<u8>, Signals>,
+    /// Watches on all events, including those of sessions.
+    everything: Signals,
 }
 
 /// All watches of a node, indexed by target.
 #[derive(Debug, Default)]
 pub(crate) struct WatchIndex {
     namespaces: HashMap<String, NamespaceWatches>,
-    sessions: HashMap<LeaseId, Signals>,
+    sessions: BTreeMap<LeaseId, Signals>,
     last_key: u64,
     count: usize,
 }
@@ -63,87 +66,92 @@ impl WatchIndex {
     }
 
     /// Adds a watch, and returns the key for removing it.
-    pub(crate) fn insert(&mut self, filter: &WatchFilter, signal: Arc<WatchSignal>) -> u64 {
+    pub(crate) fn insert(&mut self, filter: &WatchFilter, signal: &Arc<WatchSignal>) -> u64 {
         self.last_key += 1;
         self.count += 1;
         let key = self.last_key;
-        if let WatchTarget::Session(session) = &filter.target {
-            self.sessions.entry(*session).or_default().insert(key, signal);
-            return key;
-        }
-        let namespace = self.namespaces.entry(filter.namespace.clone()).or_default();
-        match &filter.target {
-            WatchTarget::Lock(name) => drop(namespace.locks.entry(name.clone()).or_default().insert(key, signal)),
-            WatchTarget::Prefix(prefix) => drop(namespace.prefix_watches.insert(key, (Some(prefix.clone()), signal))),
-            WatchTarget::Namespace | WatchTarget::Session(_) => {
-                drop(namespace.prefix_watches.insert(key, (None, signal)))
-            }
-        }
+        self.update_signals(filter, |signals| drop(signals.insert(key, Arc::clone(signal))));
         key
     }
 
     pub(crate) fn remove(&mut self, filter: &WatchFilter, key: u64) {
-        let removed = match &filter.target {
-            WatchTarget::Session(session) => remove_signal(&mut self.sessions, session, key),
-            target => match self.namespaces.get_mut(&filter.namespace) {
-                None => false,
-                Some(namespace) => {
-                    let removed = match target {
-                        WatchTarget::Lock(name) => remove_signal(&mut namespace.locks, name, key),
-                        _ => namespace.prefix_watches.remove(&key).is_some(),
-                    };
-                    if namespace.locks.is_empty() && namespace.prefix_watches.is_empty() {
-                        self.namespaces.remove(&filter.namespace);
-                    }
-                    removed
-                }
-            },
-        };
-        debug_assert!(removed, "a watch is removed once");
-        self.count -= usize::from(removed);
+        self.count -= 1;
+        self.update_signals(filter, |signals| {
+            let removed = signals.remove(&key);
+            debug_assert!(removed.is_some(), "a watch is removed once");
+        });
+    }
+
+    /// Calls `update` for each place where a watch with this filter is filed, and drops the places that become empty.
+    fn update_signals(&mut self, filter: &WatchFilter, update: impl Fn(&mut Signals)) {
+        let namespace = self.namespaces.entry(filter.namespace.clone()).or_default();
+        let update_name = |map: &mut _, name: &String| update_entry(map, name.as_bytes().to_vec(), &update);
+        match &filter.target {
+            WatchTarget::Session(session) => update_entry(&mut self.sessions, *session, &update),
+            WatchTarget::Namespace => update(&mut namespace.everything),
+            WatchTarget::Lock(name) => update_name(&mut namespace.locks, name),
+            WatchTarget::Prefix(prefix) => update_name(&mut namespace.prefixes, prefix),
+            WatchTarget::Releases { locks, prefixes } => {
+                locks.iter().for_each(|name| update_name(&mut namespace.locks, name));
+                prefixes.iter().for_each(|prefix| update_name(&mut namespace.prefixes, prefix));
+            }
+        }
+        if namespace.locks.is_empty() && namespace.prefixes.is_empty() && namespace.everything.is_empty() {
+            self.namespaces.remove(&filter.namespace);
+        }
     }
 
     /// Notifies the watches that match `event`.
     pub(crate) fn notify(&self, event: &Event) {
         let before = previous_revision(event.revision);
-        let notify_all =
-            |signals: Option<&Signals>| signals.into_iter().flat_map(Signals::values).for_each(|s| s.notify(before));
-        if let Some(lease) = event.kind.lease().filter(|_| !self.sessions.is_empty()) {
-            notify_all(self.sessions.get(&lease));
-        }
+        let notify = |signals: &Signals| signals.values().for_each(|signal| signal.notify(before));
+        event.kind.lease().and_then(|lease| self.sessions.get(&lease)).into_iter().for_each(notify);
         let Some(namespace) = self.namespaces.get(&*event.namespace) else { return };
-        if !namespace.locks.is_empty() {
-            // The closure always returns false, so that every name is visited.
-            event.kind.any_name_matches(|name| {
-                notify_all(namespace.locks.get(name));
-                false
-            });
-        }
-        for (prefix, signal) in namespace.prefix_watches.values() {
-            if prefix.as_ref().is_none_or(|prefix| event.kind.any_name_matches(|name| name.starts_with(prefix))) {
-                signal.notify(before);
-            }
-        }
+        notify(&namespace.everything);
+        // The closure always returns false, so that every name is visited.
+        event.kind.any_name_matches(|name| {
+            namespace.locks.get(name.as_bytes()).into_iter().for_each(notify);
+            namespace.for_each_prefix_of(name.as_bytes(), notify);
+            false
+        });
     }
 
     /// Notifies all watches. Used when the events after `revision` have been evicted from the ring, and the affected
     /// watches can no longer be determined.
     pub(crate) fn notify_all(&self, revision: Revision) {
-        let locks = self.namespaces.values().flat_map(|namespace| namespace.locks.values()).flat_map(Signals::values);
-        let prefix_watches =
-            self.namespaces.values().flat_map(|namespace| namespace.prefix_watches.values()).map(|(_, signal)| signal);
-        let sessions = self.sessions.values().flat_map(Signals::values);
-        locks.chain(prefix_watches).chain(sessions).for_each(|signal| signal.notify(revision));
+        let in_namespaces = self.namespaces.values().flat_map(|namespace| {
+            namespace.locks.values().chain(namespace.prefixes.values()).chain([&namespace.everything])
+        });
+        in_namespaces
+            .chain(self.sessions.values())
+            .flat_map(Signals::values)
+            .for_each(|signal| signal.notify(revision));
     }
 }
 
-fn remove_signal<K: std::hash::Hash + Eq>(map: &mut HashMap<K, Signals>, target: &K, key: u64) -> bool {
-    let Some(signals) = map.get_mut(target) else { return false };
-    let removed = signals.remove(&key).is_some();
-    if signals.is_empty() {
-        map.remove(target);
+impl NamespaceWatches {
+    /// Visits the watched prefixes of `name`, longest first, without a pass over the other prefixes.
+    fn for_each_prefix_of(&self, name: &[u8], visit: impl Fn(&Signals)) {
+        let mut end = Bound::Included(name);
+        while let Some((last, signals)) = self.prefixes.range::<[u8], _>((Bound::Unbounded, end)).next_back() {
+            let common = last.iter().zip(name).take_while(|(one, other)| one == other).count();
+            end = if common == last.len() {
+                visit(signals);
+                Bound::Excluded(&name[..common])
+            } else {
+                // Any longer prefix of `name` would sort after `last`.
+                Bound::Included(&name[..common])
+            };
+        }
     }
-    removed
+}
+
+fn update_entry<K: Ord + Clone>(map: &mut BTreeMap<K, Signals>, target: K, update: impl Fn(&mut Signals)) {
+    let signals = map.entry(target.clone()).or_default();
+    update(signals);
+    if signals.is_empty() {
+        map.remove(&target);
+    }
 }
 
 #[cfg(test)]
@@ -216,6 +224,7 @@ mod tests {
             session(1 << 91),
             session(1 << 92),
             WatchTarget::Namespace,
+            WatchTarget::Releases { locks: ["a".into(), "c".into()].into(), prefixes: ["a/".into()].into() },
         ];
         for namespace in ["default", "other", "third"] {
             for target in &targets {
@@ -223,7 +232,7 @@ mod tests {
                 for event in sample_events() {
                     let mut index = WatchIndex::default();
                     let signal = Arc::new(WatchSignal::default());
-                    let key = index.insert(&filter, Arc::clone(&signal));
+                    let key = index.insert(&filter, &signal);
                     index.notify(&event);
                     let mut delivered = Vec::new();
                     filter.push_matching(&event, &mut delivered);
@@ -233,6 +242,24 @@ mod tests {
                     index.remove(&filter, key);
                     assert!(index.namespaces.is_empty() && index.sessions.is_empty() && index.len() == 0);
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn index_notifies_exactly_the_prefixes_of_a_name() {
+        let prefixes = ["", "\u{1}", "a", "a.", "a/", "a/0", "a/1", "a/1x", "a/2", "b", "é"];
+        let mut index = WatchIndex::default();
+        let signals = prefixes.map(|prefix| {
+            let signal = Arc::new(WatchSignal::default());
+            index.insert(&WatchFilter { namespace: "n".into(), target: WatchTarget::Prefix(prefix.into()) }, &signal);
+            (prefix, signal)
+        });
+        for name in ["a/1", "a/10", "a/3", "a0", "c", "è", "éa"] {
+            let (token, lease, value) = (FencingToken(1), LeaseId(1), bytes::Bytes::new());
+            index.notify(&event("n", EventKind::ValueSet { name: name.into(), token, lease, version: 1, value }));
+            for (prefix, signal) in &signals {
+                assert_eq!(signal.take_pending().is_some(), name.starts_with(prefix), "{prefix:?} of {name:?}");
             }
         }
     }

@@ -10,7 +10,7 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::bus::{EventBus, WatchRegistration};
-use super::filter::WatchFilter;
+use super::filter::{WatchFilter, WatchTarget};
 use super::ring::{EventChunk, EventGap, previous_revision};
 use crate::convert;
 use crate::error::{CallError, CallResult};
@@ -65,6 +65,11 @@ impl Watcher {
             }
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Replaces the target for all events that this node applies from now on, and possibly for some earlier ones.
+    pub(crate) fn set_target(&mut self, target: WatchTarget) {
+        self.registration.set_target(target);
     }
 
     /// Sets the time of the next progress message, which is sent unless an event matches before then.

@@ -96,3 +96,19 @@ async fn redisson_channel_receives_zero_on_release_and_expiry() {
         assert_eq!(waiter.read_reply().await, bulk_array(&["message", &channel, "0"]));
     }
 }
+
+#[tokio::test]
+async fn subscriber_is_notified_for_channels_that_it_adds_and_keeps() {
+    let (server, mut client) = start_and_connect().await;
+    let mut waiter = RespClient::connect_to(&server).await;
+    for command in ["SUBSCRIBE a-c:a:1", "SUBSCRIBE a-c:a:2", "SUBSCRIBE a-c:a:3", "UNSUBSCRIBE a-c:a:2"] {
+        waiter.call(command).await;
+    }
+    for key in ["a:1", "a:2", "a:3"] {
+        client.call(&format!("SET {key} me NX PX 60000")).await;
+        client.call(&format!("DELEX {key} IFEQ me")).await;
+    }
+    for key in ["a:1", "a:3"] {
+        assert_eq!(waiter.read_reply().await, bulk_array(&["message", &format!("a-c:{key}"), key]));
+    }
+}
