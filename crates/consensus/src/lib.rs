@@ -43,6 +43,7 @@ pub use storage::restore_options::RestoreOptions;
 pub use transport::links::LinkStats;
 pub use types::audit::AUDIT_TARGET;
 pub use types::histogram::HistogramSnapshot;
+pub use types::read_pacer::ReadPacer;
 pub use types::redis_addresses::{AdvertisedAddress, RedisAddresses};
 pub use types::{
     NodeNumber, OptionsError, RaftId, ReadError, Role, StartError, StopReason, SubmitError, build_id, clock, runtime,

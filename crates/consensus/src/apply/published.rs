@@ -22,7 +22,7 @@ const RECORD_TICK_DELAY_MS: u64 = 100;
 /// State that the applier writes and other tasks read.
 pub(crate) struct PublishedState {
     pub(crate) clock: Clock,
-    /// Written only by the applier. Readers must hold the lock only briefly.
+    /// Written only by the applier. Readers must hold the lock only briefly: see [`crate::ReadPacer`].
     pub(crate) state: RwLock<StateMachine>,
     pub(crate) log_clock: LogClock,
     /// Private, because a borrow inside a larger expression lasts to its end. A second borrow there deadlocks with the

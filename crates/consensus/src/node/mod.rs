@@ -80,6 +80,7 @@ use crate::storage::log::LogStore;
 use crate::transport::Transport;
 use crate::transport::rehearsal::REHEARSAL_NOTICE;
 use crate::types::clock::deadline_after;
+use crate::types::read_pacer::ReadPacer;
 use crate::types::{Member, NodeNumber, RaftId, ReadError, StopReason, voter_members};
 
 /// The minimum time from one attempt to reach a leader to the next.
@@ -363,8 +364,9 @@ impl Node {
         let voters = voter_members(membership.membership());
         let members = voters.map(|(id, member)| (id.number(), address(id, member))).collect();
         let mut scan = LongestLeaseScan::new(&self.state());
+        let mut pacer = ReadPacer::default();
         while scan.scan_next_chunk(&self.state()) {
-            tokio::task::consume_budget().await;
+            pacer.record_chunk().await;
         }
         let state = self.state();
         Ok(Backup::from_state(&state, scan.finish(&state), time, members, book.past_addresses()))

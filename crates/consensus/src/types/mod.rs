@@ -7,6 +7,7 @@ mod errors;
 pub(crate) mod histogram;
 mod ids;
 mod raft_types;
+pub(crate) mod read_pacer;
 pub(crate) mod redis_addresses;
 pub mod runtime;
 pub(crate) mod term;

@@ -138,7 +138,7 @@ async fn register_passwords(node: &Node, passwords: &[PasswordPrincipal], status
 async fn register_missing(node: &Node, passwords: &[PasswordPrincipal]) -> Option<bool> {
     let missing: Vec<&PasswordPrincipal> = {
         let state = node.state();
-        let is_registered = |name: &str| state.access_entries().any(|entry| entry.name == name);
+        let is_registered = |name: &str| state.access_entry_by_name(name).is_some();
         passwords.iter().filter(|password| !is_registered(&password.name)).collect()
     };
     for PasswordPrincipal { name, hash, namespaces } in missing {

@@ -3,9 +3,7 @@
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_proto::v1::change_access_request::Change;
-use leasehold_state_machine::{
-    AccessEntry, ChangeAccess, LEVEL_ACCESS_VERSIONS, Operation, Outcome, Rejection, Role, TokenHash,
-};
+use leasehold_state_machine::{ChangeAccess, LEVEL_ACCESS_VERSIONS, Operation, Outcome, Rejection, Role, TokenHash};
 
 use super::pages::{self, Page};
 use super::{CallHandler, CallTiming};
@@ -26,15 +24,18 @@ impl CallHandler {
         let size = validate::page_size(message.page_size)?;
         let after = pages::decode_token(&message.page_token)?;
         self.access_barrier(time).await?;
-        let state = self.node.state();
-        let mut entries: Vec<&AccessEntry> = state.access_entries().collect();
-        entries.retain(|entry| after.as_ref().is_none_or(|after| entry.name > *after));
-        entries.sort_unstable_by(|one, other| one.name.cmp(&other.name));
+        let names: Vec<String> = {
+            let state = self.node.state();
+            state.access_entries_by_name(after.as_deref()).take(size + 1).map(|entry| entry.name.clone()).collect()
+        };
+        let read = |name: &str| {
+            let state = self.node.state();
+            state.access_entry_by_name(name).map(|entry| convert::access_entry(entry, state.now()))
+        };
         let mut page = Page::new(size);
-        let messages = entries.iter().take(size).map(|entry| convert::access_entry(entry, state.now()));
-        page.fill(messages, entries.len() > size);
-        let (entries, more) = page.into_parts();
-        let next = entries.last().filter(|_| more).map(|entry: &v1::AccessEntry| pages::encode_token(&entry.name));
+        let last = page.fill(&names, |name| std::future::ready(Ok(read(name)))).await?.or(names.get(size));
+        let (entries, next) = (page.into_items(), last.map(|last| pages::encode_token(last)));
+        let state = self.node.state();
         let anonymous = after.is_none().then(|| v1::UnnamedUse {
             node_id: self.node.id(),
             calls: anonymous_call_counts(),
@@ -86,7 +87,7 @@ impl CallHandler {
         // The change is committed, so the call must not fail. If the barrier fails, the response may lack the entry.
         let _best_effort = self.access_barrier(time).await;
         let state = self.node.state();
-        let entry = state.access_entries().find(|entry| entry.name == name);
+        let entry = state.access_entry_by_name(&name);
         Ok(v1::ChangeAccessResponse { entry: entry.map(|entry| convert::access_entry(entry, state.now())) })
     }
 
@@ -137,8 +138,8 @@ impl CallHandler {
     async fn classify_rejection(&self, rejection: Rejection, change: &ChangeAccess, time: CallTiming) -> CallError {
         let Rejection::Invalid { field, problem } = rejection else { return rejection.into() };
         let _best_effort = self.access_barrier(time).await;
-        let exists = principal_name_of(change)
-            .is_some_and(|name| self.node.state().access_entries().any(|entry| entry.name == name));
+        let exists =
+            principal_name_of(change).is_some_and(|name| self.node.state().access_entry_by_name(name).is_some());
         match (field.as_str(), change) {
             (
                 "name",

@@ -1,16 +1,18 @@
 //! Lists contended locks, longest wait first.
 
+use leasehold_consensus::ReadPacer;
 use leasehold_proto::v1;
-use leasehold_state_machine::{ContendedLock, LISTED_MAX};
+use leasehold_state_machine::ContendedLock;
 
 use super::list_scope::ListScope;
-use super::loss_ages::ReadPosition;
 use super::pages::{self, Page};
-use super::read::{LOCKS_PER_CHUNK, lock_info_at};
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::CallResult;
 use crate::validate;
+
+/// Finding this many contended locks costs about as much as copying one row into a response.
+const FOUND_PER_ROW: usize = 4;
 
 impl CallHandler {
     /// Returns a page of the contended locks in one namespace, or in all namespaces that the client may read.
@@ -28,33 +30,18 @@ impl CallHandler {
         let scope = ListScope { client, namespace_filter: (!message.all_namespaces).then_some(&namespace) };
         let found = self.scan_contended_locks(scope, &message.prefix, after.as_ref(), size + 1).await?;
         let mut page = Page::new(size);
-        let mut remaining = found.as_slice();
-        while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
-            let (chunk, rest) = remaining.split_at(chunk_size.min(remaining.len()));
-            let (mut locks, read) = {
-                let state = self.node.state();
-                scope.authorize(&state)?;
-                let readable = chunk.iter().filter(|lock| scope.includes(&state, &lock.namespace));
-                let views =
-                    readable.filter_map(|lock| state.get_lock_truncated(&lock.namespace, &lock.name, LISTED_MAX));
-                // The last waiter may have left since the scan.
-                let contended = views.filter(|view| view.waiter_count > 0);
-                let locks: Vec<_> = contended.map(|view| lock_info_at(&state, view, clock)).collect();
-                (locks, ReadPosition::new(&state, clock))
-            };
-            self.correct_loss_ages(&mut locks, read).await?;
-            page.fill(locks, !rest.is_empty());
-            remaining = rest;
-            tokio::task::consume_budget().await;
-        }
-        let (mut locks, more) = page.into_parts();
-        self.redact_locks(&client, &mut locks);
-        let is_same =
-            |lock: &ContendedLock, info: &v1::LockInfo| lock.name == info.name && *lock.namespace == info.namespace;
-        let last = locks.last().map_or(found.last(), |last| found.iter().find(|lock| is_same(lock, last)));
-        let next_page_token = last.filter(|_| more || found.len() > size).map(encode_page_token).unwrap_or_default();
-        let all_namespaces = message.all_namespaces;
-        Ok(v1::ListResponse { locks, next_page_token, longest_wait_first: true, all_namespaces })
+        let last = page.fill(&found, |lock| async move {
+            let lock = self.read_listed_lock(scope, &lock.namespace, &lock.name, clock).await?;
+            // The last waiter may have left since the scan.
+            Ok(lock.filter(|lock| lock.waiter_count > 0))
+        });
+        let last = last.await?.or(found.get(size));
+        Ok(v1::ListResponse {
+            locks: page.into_items(),
+            next_page_token: last.map(encode_page_token).unwrap_or_default(),
+            longest_wait_first: true,
+            all_namespaces: message.all_namespaces,
+        })
     }
 
     /// Returns up to `limit` contended locks that follow `after`, longest wait first.
@@ -65,7 +52,7 @@ impl CallHandler {
         after: Option<&ContendedLock>,
         limit: usize,
     ) -> CallResult<Vec<ContendedLock>> {
-        let mut longest = Vec::new();
+        let (mut longest, mut pacer) = (Vec::new(), ReadPacer::default());
         // Once `limit` locks have been found, locks whose first waiter arrived later can be skipped.
         let mut waiter_id_max = u64::MAX;
         for chunk_index in 0.. {
@@ -76,12 +63,14 @@ impl CallHandler {
                 state.contended_locks_in_chunk(includes, prefix, after, waiter_id_max, chunk_index)
             };
             let Some(found) = found else { break };
+            pacer.record_rows(found.len() / FOUND_PER_ROW).await;
             longest.extend(found);
             if longest.len() >= 2 * limit {
                 dedup_and_truncate(&mut longest, limit);
                 waiter_id_max = longest.get(limit - 1).map_or(waiter_id_max, |last| last.oldest_waiter_id);
+                pacer.record_rows(limit).await;
             }
-            tokio::task::consume_budget().await;
+            pacer.record_chunk().await;
         }
         dedup_and_truncate(&mut longest, limit);
         Ok(longest)

@@ -1,7 +1,7 @@
-//! Selects the namespaces of a listing, and iterates over their locks by name.
+//! Selects the namespaces of a listing, and finds their locks by name.
 
-use leasehold_proto::v1;
-use leasehold_state_machine::{LockView, Role, StateMachine};
+use leasehold_consensus::{Node, ReadPacer};
+use leasehold_state_machine::{LockName, Role, SearchScope, StateMachine};
 
 use super::pages;
 use crate::auth::ClientContext;
@@ -9,6 +9,10 @@ use crate::error::CallResult;
 
 /// Separates namespace and name in a page token. Neither can contain a control character.
 const SEPARATOR: char = '\0';
+/// The number of names that a search examines each time it locks the state.
+const NAMES_PER_STEP: usize = 256;
+/// Bounds the work for a page if few of many namespaces have a match. Each namespace costs one or two skipped locks.
+const SKIPPED_PER_PAGE_MAX: usize = 4_096;
 
 /// The namespaces that a listing covers.
 #[derive(Clone, Copy)]
@@ -30,59 +34,56 @@ impl ListScope<'_> {
         self.namespace_filter
             .map_or_else(|| self.client.check_role(state, Role::Read, namespace).is_ok(), |only| only == namespace)
     }
-}
 
-/// A position in a listing by namespace and name.
-pub(super) struct ListCursor {
-    /// Empty before the first namespace.
-    namespace: String,
-    after: Option<String>,
-}
+    /// Finds the locks for a page of `size` that starts after `after`, and at least one more if it exists. Also returns the
+    /// position after which the search continues, if it is incomplete.
+    ///
+    /// The search also ends after [`SKIPPED_PER_PAGE_MAX`], so a page of all namespaces can be short or empty although
+    /// more follow.
+    pub(super) async fn search(
+        &self,
+        node: &Node,
+        prefix: &str,
+        mut after: Option<LockName>,
+        size: usize,
+    ) -> CallResult<(Vec<LockName>, Option<LockName>)> {
+        let readable = SearchScope::ReadableBy(self.client.principal.as_ref());
+        let scope = self.namespace_filter.map_or(readable, SearchScope::Namespace);
+        let (mut locks, mut skipped_count, mut pacer) = (Vec::new(), 0, ReadPacer::default());
+        loop {
+            let found = {
+                let state = node.state();
+                self.authorize(&state)?;
+                state.search_locks(scope, prefix, after.as_ref(), NAMES_PER_STEP)
+            };
+            locks.extend(found.locks);
+            skipped_count += found.skipped_count;
+            after = found.resume_after;
+            if after.is_none() {
+                return Ok((locks, None));
+            }
+            pacer.record_rows(NAMES_PER_STEP).await;
+            if locks.len() > size || skipped_count >= SKIPPED_PER_PAGE_MAX {
+                return Ok((locks, after));
+            }
+        }
+    }
 
-impl ListCursor {
     /// Returns the token for the page that follows `last`.
-    pub(super) fn encode(scope: ListScope<'_>, last: &v1::LockInfo) -> String {
-        match scope.namespace_filter {
+    pub(super) fn encode_page_token(&self, last: &LockName) -> String {
+        match self.namespace_filter {
             Some(_) => pages::encode_token(&last.name),
             None => pages::encode_token(&format!("{}{SEPARATOR}{}", last.namespace, last.name)),
         }
     }
 
-    pub(super) fn decode(scope: ListScope<'_>, page_token: &str) -> CallResult<Self> {
-        match (scope.namespace_filter, pages::decode_token(page_token)?) {
-            (None, Some(last)) => {
-                let (namespace, name) = last.split_once(SEPARATOR).ok_or_else(pages::invalid_token_error)?;
-                Ok(Self { namespace: namespace.to_owned(), after: Some(name.to_owned()) })
-            }
-            (namespace, after) => Ok(Self { namespace: namespace.unwrap_or_default().to_owned(), after }),
-        }
-    }
-
-    /// Returns up to `count` locks, and whether more may follow. Reads only one namespace, so that the state is not
-    /// locked for long if the client may read few of them. The last page of a listing can therefore be empty.
-    pub(super) fn advance(
-        &mut self,
-        state: &StateMachine,
-        scope: ListScope<'_>,
-        prefix: &str,
-        count: usize,
-    ) -> (Vec<LockView>, bool) {
-        let mut views = if scope.includes(state, &self.namespace) {
-            // Fetch one extra lock to detect whether more follow.
-            state.list_locks(&self.namespace, prefix, self.after.as_deref(), count + 1)
-        } else {
-            Vec::new()
+    /// Returns the lock after which a page starts, or `None` if the token is empty.
+    pub(super) fn decode_page_token(&self, token: &str) -> CallResult<Option<LockName>> {
+        let Some(last) = pages::decode_token(token)? else { return Ok(None) };
+        let (namespace, name) = match self.namespace_filter {
+            Some(namespace) => (namespace, last.as_str()),
+            None => last.split_once(SEPARATOR).ok_or_else(pages::invalid_token_error)?,
         };
-        if views.len() > count {
-            views.truncate(count);
-            self.after = views.last().map(|view| view.name.clone());
-        } else if scope.namespace_filter.is_none()
-            && let Some(namespace) = state.next_namespace_with_locks(Some(&self.namespace))
-        {
-            *self = Self { namespace, after: None };
-        } else {
-            return (views, false);
-        }
-        (views, true)
+        Ok(Some(LockName { namespace: namespace.to_owned(), name: name.to_owned() }))
     }
 }

@@ -25,14 +25,6 @@ impl ReadPosition {
 }
 
 impl CallHandler {
-    /// Corrects the age of the last loss of each lock.
-    pub(super) async fn correct_loss_ages(&self, locks: &mut [v1::LockInfo], read: ReadPosition) -> CallResult<()> {
-        for lock in locks {
-            self.correct_loss_age(lock.loss.as_mut(), read).await?;
-        }
-        Ok(())
-    }
-
     /// Adds the time during which log time stood still, as far as this node has observed it.
     pub(super) async fn correct_loss_age(&self, loss: Option<&mut v1::Loss>, read: ReadPosition) -> CallResult<()> {
         let Some(loss) = loss else { return Ok(()) };

@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use leasehold_consensus::ReadPacer;
 use leasehold_consensus::clock::deadline_after;
 use leasehold_platform::random;
 use leasehold_proto::v1;
-use leasehold_state_machine::{ChangeSetting, LEVEL_METRICS_KEY, Operation, Principal, Setting, TrackedLockView};
+use leasehold_state_machine::{ChangeSetting, LEVEL_METRICS_KEY, Operation, Principal, Setting};
 use rand::Rng as _;
 
 use super::authorization::ALL_NAMESPACES;
@@ -22,6 +23,7 @@ use crate::auth::ClientContext;
 use crate::error::CallResult;
 use crate::metrics::limit_use::{REPORTED_NAMESPACES_MAX, fullest_namespaces};
 use crate::metrics::names::{LabelKey, NameFilter};
+use crate::metrics::tracked::read_tracked_locks;
 
 const KEY_PURPOSE: &str = "leasehold metrics labels";
 /// How long a scrape waits for the key to be stored. A scrape must succeed while the cluster cannot write.
@@ -54,25 +56,27 @@ impl CallHandler {
                 fullest.iter().map(|usage| usage.namespace.to_string()).collect()
             }
         };
-        let mut names = BTreeSet::new();
+        let tracked = self.node.state().tracked_lock_names();
+        let locks = read_tracked_locks(&self.node, &tracked, |_, lock| {
+            lock.has_metrics().then(|| (lock.namespace.to_owned(), lock.name.to_owned()))
+        });
+        let mut all = locks.await;
         {
             let state = self.node.state();
-            let locks = state.tracked_locks().filter(TrackedLockView::has_metrics);
             let patterns = state.tracked_patterns().map(|(pattern, ..)| pattern).filter(|it| !it.without_metrics);
-            let all = locks
-                .map(|lock| (lock.namespace, lock.name))
-                .chain(patterns.map(|pattern| (pattern.namespace.as_str(), pattern.pattern.as_str())))
-                .chain(namespaces.iter().map(|namespace| (namespace.as_str(), "")));
-            for (namespace, name) in all.filter(|(namespace, _)| scope.includes(&state, namespace)) {
-                names.extend([name, ""].map(|name| (namespace.to_owned(), name.to_owned())));
-            }
+            all.extend(patterns.map(|pattern| (pattern.namespace.clone(), pattern.pattern.clone())));
+            all.extend(namespaces.into_iter().map(|namespace| (namespace, String::new())));
+            all.retain(|(namespace, _)| scope.includes(&state, namespace));
         }
-        let describe = |(namespace, name): (String, String)| v1::MetricsLabel {
-            label: key.label(&namespace, &name),
-            namespace,
-            name,
-        };
-        Ok(v1::ListMetricsLabelsResponse { labels: names.into_iter().map(describe).collect() })
+        let with_namespace =
+            |(namespace, name): (String, String)| [(namespace.clone(), String::new()), (namespace, name)];
+        let names: BTreeSet<_> = all.into_iter().flat_map(with_namespace).collect();
+        let (mut labels, mut pacer) = (Vec::new(), ReadPacer::default());
+        for (namespace, name) in names {
+            labels.push(v1::MetricsLabel { label: key.label(&namespace, &name), namespace, name });
+            pacer.record_rows(1).await;
+        }
+        Ok(v1::ListMetricsLabelsResponse { labels })
     }
 
     /// Returns `None` if tokens are not required, because no name is hidden then.

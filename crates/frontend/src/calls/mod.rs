@@ -95,6 +95,7 @@ pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, Subscriptio
 use self::memory::MemoryLimit;
 pub(crate) use self::mutex::LockOptions;
 pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
+use self::principal_locks::PrincipalScanCache;
 use self::quotas::Quotas;
 pub(crate) use self::read::state_lag_ms;
 pub(crate) use self::redis_assignments::{Assignment, AssignmentTable};
@@ -135,6 +136,7 @@ pub(crate) struct CallHandler {
     cancel_queue: CancelQueue,
     renewal_batcher: RenewalBatcher,
     passwords: PasswordRegistry,
+    principal_scans: PrincipalScanCache,
     /// Locked while this node proposes its key for the opaque labels.
     metrics_key_proposal: tokio::sync::Mutex<()>,
     pub(crate) redis_assignments: Mutex<AssignmentTable>,
@@ -191,6 +193,7 @@ impl CallHandler {
             cancel_queue,
             renewal_batcher,
             passwords,
+            principal_scans: PrincipalScanCache::default(),
             metrics_key_proposal: tokio::sync::Mutex::default(),
             redis_assignments: Mutex::default(),
             redis_rejections: Mutex::default(),

@@ -1,5 +1,6 @@
 //! Pagination of list responses.
 
+use leasehold_consensus::ReadPacer;
 use prost::Message;
 
 use crate::error::{CallError, CallResult};
@@ -7,46 +8,48 @@ use crate::error::{CallError, CallResult};
 /// Encoded size at which a page ends, even if it has fewer items than requested.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// A page that is filled in chunks.
+/// A page that is filled one item at a time. The state is locked anew for each item, and other tasks run in between.
 #[derive(Debug)]
 pub(super) struct Page<M> {
     items: Vec<M>,
     items_max: usize,
     bytes: usize,
-    /// Whether more items follow this page. `None` until the first chunk is added.
-    has_more: Option<bool>,
 }
 
 impl<M: Message> Page<M> {
     /// Creates a page that holds at most `items_max` items.
     pub(super) fn new(items_max: usize) -> Self {
-        Self { items: Vec::new(), items_max, bytes: 0, has_more: None }
+        Self { items: Vec::new(), items_max, bytes: 0 }
     }
 
-    /// Returns how many items to fetch next, up to `chunk_max`. Returns `None` if the page is full or no items are
-    /// left.
-    pub(super) fn next_chunk_size(&self, chunk_max: usize) -> Option<usize> {
-        let is_full =
-            self.items.len() >= self.items_max || self.bytes >= PAGE_BYTES_MAX || self.has_more == Some(false);
-        (!is_full).then(|| chunk_max.min(self.items_max - self.items.len()))
+    fn is_full(&self) -> bool {
+        self.items.len() >= self.items_max || self.bytes >= PAGE_BYTES_MAX
     }
 
-    /// Adds a chunk of items. `has_more` indicates whether further items follow the chunk.
-    pub(super) fn fill(&mut self, items: impl IntoIterator<Item = M>, has_more: bool) {
-        self.has_more = Some(has_more);
-        for item in items {
-            if self.bytes >= PAGE_BYTES_MAX {
-                self.has_more = Some(true);
-                return;
+    /// Adds the item that `read` returns for each key, until the page is full. `read` returns `None` for an item that no
+    /// longer exists. If keys are left, returns the last one that was read, after which the next page starts.
+    pub(super) async fn fill<'k, K, F: Future<Output = CallResult<Option<M>>>>(
+        &mut self,
+        keys: &'k [K],
+        read: impl Fn(&'k K) -> F,
+    ) -> CallResult<Option<&'k K>> {
+        let (mut pacer, mut last_read) = (ReadPacer::default(), None);
+        for key in keys {
+            if self.is_full() {
+                return Ok(last_read);
             }
-            self.bytes += item.encoded_len();
-            self.items.push(item);
+            let item = read(key).await?;
+            let bytes = item.as_ref().map_or(0, Message::encoded_len);
+            self.bytes += bytes;
+            self.items.extend(item);
+            pacer.record_bytes(bytes.max(1)).await;
+            last_read = Some(key);
         }
+        Ok(None)
     }
 
-    /// Returns the items, and whether another page follows.
-    pub(super) fn into_parts(self) -> (Vec<M>, bool) {
-        (self.items, self.has_more == Some(true))
+    pub(super) fn into_items(self) -> Vec<M> {
+        self.items
     }
 }
 
@@ -83,6 +86,11 @@ pub(super) fn decode_token(token: &str) -> CallResult<Option<String>> {
 
 #[cfg(test)]
 mod tests {
+    use std::future::{poll_fn, ready};
+    use std::pin::pin;
+    use std::time::Duration;
+
+    use leasehold_consensus::clock::deadline_after;
     use leasehold_proto::v1::LockInfo;
 
     use super::*;
@@ -104,24 +112,38 @@ mod tests {
         }
     }
 
-    #[test]
-    fn page_ends_at_item_limit_byte_limit_or_end_of_list() {
-        let item = |bytes: usize| LockInfo { name: "x".repeat(bytes), ..Default::default() };
-        let mut by_size = Page::new(3);
-        assert_eq!(by_size.next_chunk_size(2), Some(2));
-        by_size.fill([item(1), item(1)], true);
-        assert_eq!(by_size.next_chunk_size(2), Some(1));
-        by_size.fill([item(1)], true);
-        assert_eq!((by_size.next_chunk_size(2), by_size.into_parts().1), (None, true));
+    /// Fills a page with items of these sizes, of which 0 is one that no longer exists. Returns the number of items, and
+    /// the size after which the next page starts.
+    async fn fill(items_max: usize, sizes: &[usize]) -> (usize, Option<usize>) {
+        let item = |bytes: usize| (bytes > 0).then(|| LockInfo { name: "x".repeat(bytes), ..Default::default() });
+        let mut page = Page::new(items_max);
+        let resume_after = page.fill(sizes, |bytes| ready(Ok(item(*bytes)))).await.unwrap();
+        (page.into_items().len(), resume_after.copied())
+    }
 
-        let mut by_bytes = Page::new(100);
-        by_bytes.fill([item(PAGE_BYTES_MAX), item(1)], false);
-        assert_eq!(by_bytes.next_chunk_size(2), None);
-        let (items, has_more) = by_bytes.into_parts();
-        assert_eq!((items.len(), has_more), (1, true), "the rest is on the next page");
+    #[tokio::test]
+    async fn page_ends_at_item_limit_byte_limit_or_end_of_list() {
+        assert_eq!(fill(3, &[1, 2, 0, 3, 4]).await, (3, Some(3)));
+        assert_eq!(fill(3, &[1, 2, 3]).await, (3, None));
+        assert_eq!(fill(100, &[PAGE_BYTES_MAX, 1]).await, (1, Some(PAGE_BYTES_MAX)));
+    }
 
-        let mut all = Page::new(100);
-        all.fill([item(1)], false);
-        assert_eq!((all.next_chunk_size(2), all.into_parts().1), (None, false));
+    /// Returns how often a page with items of these sizes yields, and whether it pauses.
+    async fn count_yields(sizes: &[usize]) -> (usize, bool) {
+        let (mut filled, mut polls) = (pin!(fill(1_000, sizes)), 0);
+        let started_at = deadline_after(Duration::ZERO);
+        poll_fn(|context| {
+            polls += 1;
+            filled.as_mut().poll(context)
+        })
+        .await;
+        (polls - 1, deadline_after(Duration::ZERO) > started_at)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn page_yields_after_each_step_and_pauses_after_an_oversized_item() {
+        assert_eq!(count_yields(&[100; 10]).await, (0, false));
+        assert_eq!(count_yields(&[100; 960]).await, (30, false));
+        assert_eq!(count_yields(&[70_000; 3]).await, (3, true));
     }
 }

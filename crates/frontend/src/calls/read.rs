@@ -1,21 +1,20 @@
 //! Reads of locks and fencing tokens. They are linearizable unless the request sets `stale` (M62).
 
+use leasehold_consensus::ReadPacer;
 use leasehold_proto::v1;
 use leasehold_state_machine::{LISTED_MAX, LockView, LogTime, Rejection, Role, StateMachine};
 use parking_lot::RwLockReadGuard;
+use prost::Message;
 
-use super::list_scope::{ListCursor, ListScope};
+use super::list_scope::ListScope;
 use super::loss_ages::ReadPosition;
 use super::pages::Page;
+use super::redaction::redact_lock;
 use super::revisions::current_revision;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
-
-/// Number of locks to read each time the state's read guard is taken. Entries cannot be applied while the guard is
-/// held.
-pub(super) const LOCKS_PER_CHUNK: usize = 16;
 
 impl CallHandler {
     /// Returns the state of one lock.
@@ -38,11 +37,11 @@ impl CallHandler {
             }
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
-            ([lock_info_at(&state, view, clock)], ReadPosition::new(&state, clock))
+            (lock_info_at(&state, view, clock, &client), ReadPosition::new(&state, clock))
         };
-        self.correct_loss_ages(&mut lock, read).await?;
-        self.redact_locks(&client, &mut lock);
-        Ok(v1::GetResponse { lock: lock.into_iter().next() })
+        self.correct_loss_age(lock.loss.as_mut(), read).await?;
+        ReadPacer::default().record_bytes(lock.encoded_len()).await;
+        Ok(v1::GetResponse { lock: Some(lock) })
     }
 
     /// Returns a page of the locks in one namespace, or in all namespaces that the client may read.
@@ -60,31 +59,45 @@ impl CallHandler {
         validate::prefix(&prefix)?;
         let size = validate::page_size(message.page_size)?;
         let scope = ListScope { client, namespace_filter: (!all_namespaces).then_some(&namespace) };
-        let mut cursor = ListCursor::decode(scope, &message.page_token)?;
+        let after = scope.decode_page_token(&message.page_token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         self.count_call(&self.node.state(), &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
+        let revision = current_revision(&self.node.state());
+        let (found, searched_through) = scope.search(&self.node, &prefix, after, size).await?;
         let mut page = Page::new(size);
-        while let Some(chunk_size) = page.next_chunk_size(LOCKS_PER_CHUNK) {
-            let (mut locks, more, read) = {
-                let state = self.node.state();
-                scope.authorize(&state)?;
-                let (views, more) = cursor.advance(&state, scope, &prefix, chunk_size);
-                let locks: Vec<_> = views.into_iter().map(|view| lock_info_at(&state, view, clock)).collect();
-                (locks, more, ReadPosition::new(&state, clock))
-            };
-            self.correct_loss_ages(&mut locks, read).await?;
-            page.fill(locks, more);
-            tokio::task::consume_budget().await;
+        let last = page.fill(&found, |lock| self.read_listed_lock(scope, &lock.namespace, &lock.name, clock)).await?;
+        let next = last.or(searched_through.as_ref()).map(|last| scope.encode_page_token(last));
+        let mut locks = page.into_items();
+        // A lock that is acquired after the search is not listed, even if the others are read later still. A watch that
+        // starts at the reported revision must not miss it.
+        for lock in &mut locks {
+            lock.revision = revision;
         }
-        let (mut locks, more) = page.into_parts();
-        self.redact_locks(&client, &mut locks);
-        let next = locks.last().filter(|_| more).map(|lock| ListCursor::encode(scope, lock));
         Ok(v1::ListResponse {
             locks,
             next_page_token: next.unwrap_or_default(),
             longest_wait_first: false,
             all_namespaces,
         })
+    }
+
+    /// Returns a lock that a listing has found, or `None` if it has since become idle or left the scope.
+    pub(super) async fn read_listed_lock(
+        &self,
+        scope: ListScope<'_>,
+        namespace: &str,
+        name: &str,
+        clock: Option<LogTime>,
+    ) -> CallResult<Option<v1::LockInfo>> {
+        let (mut lock, read) = {
+            let state = self.node.state();
+            scope.authorize(&state)?;
+            let view = state.listed_lock(namespace, name).filter(|_| scope.includes(&state, namespace));
+            let Some(view) = view else { return Ok(None) };
+            (lock_info_at(&state, view, clock, &scope.client), ReadPosition::new(&state, clock))
+        };
+        self.correct_loss_age(lock.loss.as_mut(), read).await?;
+        Ok(Some(lock))
     }
 
     /// Checks whether a fencing token is current for a lock.
@@ -141,9 +154,11 @@ impl CallHandler {
     }
 }
 
-/// Converts a view that was just taken from `state`, with its durations as of the leader's `clock`.
-pub(super) fn lock_info_at(state: &StateMachine, view: LockView, clock: Option<LogTime>) -> v1::LockInfo {
-    convert::lock_info(state, view.advanced_by(state_lag_ms(state, clock)), current_revision(state))
+/// Converts a view that was just taken from `state` for `client`, with its durations as of the leader's `clock`.
+fn lock_info_at(state: &StateMachine, view: LockView, clock: Option<LogTime>, client: &ClientContext) -> v1::LockInfo {
+    let mut lock = convert::lock_info(state, view.advanced_by(state_lag_ms(state, clock)), current_revision(state));
+    redact_lock(state, client, &mut lock);
+    lock
 }
 
 /// Returns how many milliseconds the leader's clock is ahead of the last applied entry. Views subtract this from

@@ -41,24 +41,6 @@ impl CallHandler {
         response
     }
 
-    /// Redacts the holders and waiters of locks.
-    pub(super) fn redact_locks(&self, client: &ClientContext, locks: &mut [v1::LockInfo]) {
-        let state = self.node.state();
-        if !state.is_token_required() {
-            return;
-        }
-        for lock in locks {
-            let holders = lock.holders.iter_mut().map(|holder| (&mut holder.lease, &mut holder.actor));
-            let waiters = lock.waiters.iter_mut().map(|waiter| (&mut waiter.lease, &mut waiter.actor));
-            holders.chain(waiters).for_each(|(lease, actor)| redact_holder_or_waiter(&state, client, lease, actor));
-        }
-    }
-
-    /// Calls [`redact_lease_ids`] with the local state.
-    pub(super) fn redact_lease_ids<'a>(&self, client: &ClientContext, ids: impl Iterator<Item = &'a mut String>) {
-        redact_lease_ids(&self.node.state(), client, ids);
-    }
-
     /// Reports every lease that an anonymous client cannot renew as gone, without a reason. Lease ids are consecutive,
     /// so a different result for live leases would let the client count them. An error cannot be returned instead: a
     /// client that acquired its lease before tokens were required must be able to detect that the lease has ended.
@@ -83,6 +65,16 @@ impl CallHandler {
             other => other,
         }
     }
+}
+
+/// Redacts the holders and waiters of a lock.
+pub(super) fn redact_lock(state: &StateMachine, client: &ClientContext, lock: &mut v1::LockInfo) {
+    if !state.is_token_required() {
+        return;
+    }
+    let holders = lock.holders.iter_mut().map(|holder| (&mut holder.lease, &mut holder.actor));
+    let waiters = lock.waiters.iter_mut().map(|waiter| (&mut waiter.lease, &mut waiter.actor));
+    holders.chain(waiters).for_each(|(lease, actor)| redact_holder_or_waiter(state, client, lease, actor));
 }
 
 /// Clears the lease ids that the client may not see.

@@ -6,15 +6,13 @@ use leasehold_state_machine::{LeaseId, OpenSession, Operation, Outcome, Rejectio
 
 use super::pages::{self, Page};
 use super::read::state_lag_ms;
+use super::redaction::redact_lease_ids;
 use super::revisions::current_revision;
 use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
-/// Number of sessions to read each time the state's read guard is taken. Entries cannot be applied while the guard is
-/// held. Each session includes its grants.
-const SESSIONS_PER_CHUNK: usize = 16;
 /// Length of a session id in hexadecimal digits.
 const SESSION_ID_DIGITS: usize = 32;
 
@@ -74,30 +72,26 @@ impl CallHandler {
     ) -> CallResult<v1::ListSessionsResponse> {
         let namespace = validate::namespace(message.namespace)?;
         let size = validate::page_size(message.page_size)?;
-        let mut after = decode_page_token(&message.page_token)?;
+        let after = decode_page_token(&message.page_token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        let ids: Vec<LeaseId> =
+            self.authorized_state(&client, &namespace)?.session_ids(&namespace, after).take(size + 1).collect();
+        let read = |id: LeaseId| {
+            let state = self.authorized_state(&client, &namespace)?;
+            // A session that has ended since can be reopened in another namespace.
+            let Some(view) = state.get_session(id).filter(|view| view.namespace == namespace) else { return Ok(None) };
+            let mut session = convert::session_info(view.advanced_by(state_lag_ms(&state, clock)));
+            redact_lease_ids(&state, &client, std::iter::once(&mut session.session));
+            Ok(Some(session))
+        };
         let mut page = Page::new(size);
-        while let Some(chunk_size) = page.next_chunk_size(SESSIONS_PER_CHUNK) {
-            // Fetch one extra session to detect whether more follow.
-            let (views, elapsed) = {
-                let state = self.authorized_state(&client, &namespace)?;
-                (state.list_sessions(&namespace, after, chunk_size + 1), state_lag_ms(&state, clock))
-            };
-            let more = views.len() > chunk_size;
-            after = views.iter().take(chunk_size).next_back().map(|view| view.session).or(after);
-            page.fill(
-                views.into_iter().take(chunk_size).map(|view| convert::session_info(view.advanced_by(elapsed))),
-                more,
-            );
-            tokio::task::consume_budget().await;
-        }
-        let (mut sessions, more) = page.into_parts();
-        let last = sessions.last().filter(|_| more).map(|session: &v1::SessionInfo| session.session.clone());
-        self.redact_lease_ids(&client, sessions.iter_mut().map(|session| &mut session.session));
-        let is_redacted = sessions.last().is_some_and(|session| session.session.is_empty());
-        let next =
-            last.map(|last| pages::encode_token(if is_redacted { last.split_at(last.len() / 2).0 } else { &last }));
-        Ok(v1::ListSessionsResponse { sessions, next_page_token: next.unwrap_or_default() })
+        let last = page.fill(&ids, |id| std::future::ready(read(*id))).await?.or(ids.get(size));
+        let next = last.map(|last| {
+            let id = last.to_string();
+            let may_see = self.node.state().may_read_lease(client.principal.as_ref(), *last);
+            pages::encode_token(if may_see { &id } else { id.split_at(SESSION_ID_DIGITS / 2).0 })
+        });
+        Ok(v1::ListSessionsResponse { sessions: page.into_items(), next_page_token: next.unwrap_or_default() })
     }
 }
 

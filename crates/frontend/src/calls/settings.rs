@@ -87,7 +87,7 @@ impl CallHandler {
     fn check_principal_name(&self, client: &ClientContext, name: &str) -> CallResult<()> {
         let state = self.node.state();
         client.check_role(&state, Role::Admin, ALL_NAMESPACES)?;
-        if state.access_entries().any(|entry| entry.name == name) {
+        if state.access_entry_by_name(name).is_some() {
             return Ok(());
         }
         Err(CallError::invalid(

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
+use leasehold_consensus::ReadPacer;
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_state_machine::{LogTime, Role};
@@ -50,6 +51,9 @@ impl CallHandler {
         let (reports, missing_nodes) = self.collect_reports(peer_queries::TOP).await;
         let mut all = self.local_top();
         reports.into_iter().for_each(|report| all.append(report));
+        // The reports are bounded, but each pass over them takes thousands of rows.
+        let mut pacer = ReadPacer::default();
+        pacer.record_rows(all.locks.len()).await;
         let covers_all =
             namespace.is_none() && client.check_role(&self.node.state(), Role::Read, ALL_NAMESPACES).is_ok();
         for entries in [&mut all.locks, &mut all.sources] {
@@ -57,20 +61,26 @@ impl CallHandler {
         }
 
         let mut locks = sum_by_name(&all.locks, |lock| (&lock.namespace, &lock.name));
+        pacer.record_rows(all.locks.len()).await;
         let mut contended = locks.clone();
         contended.retain(|_, counts| counts.contended > 0);
         for key in queues.iter().map(|lock| (&*lock.namespace, &*lock.name)) {
             contended.insert(key, *locks.entry(key).or_default());
         }
-        let contended = contended.into_iter().map(|lock| self.with_lock_state(top_entry(lock), clock));
+        let mut contended_entries = Vec::new();
+        for lock in contended {
+            contended_entries.push(self.with_lock_state(top_entry(lock), clock));
+            pacer.record_rows(1).await;
+        }
         let by_contention = |lock: &v1::TopEntry| lock.contended.max(lock.waiters.into());
         let longest_waits = &queues[..queues.len().min(limit / ROWS_PER_LONGEST_WAIT)];
-        let (reserved, others): (Vec<_>, Vec<_>) = contended.partition(|entry| {
+        let (reserved, others): (Vec<_>, Vec<_>) = contended_entries.into_iter().partition(|entry| {
             longest_waits.iter().any(|lock| lock.name == entry.name && *lock.namespace == entry.namespace)
         });
         let others = highest(others.into_iter(), by_contention, limit - reserved.len());
         let by_calls = |entry: &v1::TopEntry| entry.calls;
         let busiest = highest(locks.into_iter().map(top_entry), by_calls, limit);
+        pacer.record_rows(all.locks.len()).await;
         let namespaces = sum_by_name(&all.sources, |source| (&source.namespace, ""));
         let principals = if covers_all { &all.principals } else { &all.sources };
         let principals = sum_by_name(principals, |source| ("", &source.name));

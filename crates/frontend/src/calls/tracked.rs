@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use leasehold_consensus::ReadPacer;
 use leasehold_proto::v1;
 use leasehold_state_machine::TrackedLockView;
 
@@ -12,6 +13,7 @@ use super::{CallHandler, CallTiming};
 use crate::auth::ClientContext;
 use crate::convert::{self, saturating_u32};
 use crate::error::{CallError, CallResult};
+use crate::metrics::tracked::read_tracked_locks;
 
 const RUNS_MAX: u32 = 10;
 /// The runs of all locks together, which keeps the response below gRPC's default size limit.
@@ -30,23 +32,28 @@ impl CallHandler {
         }
         let clock = self.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
         let now_unix_ms = self.node.unix_ms();
-        let (patterns, mut locks): (_, Vec<_>) = {
+        let namespace_filter = Some(message.namespace.as_str()).filter(|namespace| !namespace.is_empty());
+        let scope = ListScope { client, namespace_filter };
+        let (patterns, names): (Vec<_>, _) = {
             let state = self.node.state();
-            let namespace_filter = Some(message.namespace.as_str()).filter(|namespace| !namespace.is_empty());
-            let scope = ListScope { client, namespace_filter };
             scope.authorize(&state)?;
-            let is_listed = |namespace: &str| scope.includes(&state, namespace);
-            let patterns = state.tracked_patterns().filter(|(pattern, ..)| is_listed(&pattern.namespace));
+            let patterns = state.tracked_patterns().filter(|(pattern, ..)| scope.includes(&state, &pattern.namespace));
             let patterns = patterns.map(|(pattern, lock_count, full)| v1::TrackedPatternStatus {
                 pattern: Some(convert::tracked_pattern(pattern)),
                 lock_count: saturating_u32(lock_count),
                 full,
             });
-            let locks: Vec<_> = state.tracked_locks().filter(|lock| is_listed(lock.namespace)).collect();
-            let (runs, lag_ms) =
-                ((message.runs as usize).min(RESPONSE_RUNS_MAX / locks.len().max(1)), state_lag_ms(&state, clock));
-            (patterns.collect(), locks.into_iter().map(|lock| describe(lock, runs, lag_ms, now_unix_ms)).collect())
+            let mut names = state.tracked_lock_names();
+            names.retain(|lock| scope.includes(&state, &lock.namespace));
+            (patterns.collect(), names)
         };
+        ReadPacer::default().record_rows(patterns.len() + names.len()).await;
+        let runs = (message.runs as usize).min(RESPONSE_RUNS_MAX / names.len().max(1));
+        let locks = read_tracked_locks(&self.node, &names, |state, lock| {
+            let is_listed = scope.includes(state, lock.namespace);
+            is_listed.then(|| describe(lock, runs, state_lag_ms(state, clock), now_unix_ms))
+        });
+        let mut locks = locks.await;
         if !locks.is_empty() {
             let failed = self.failed_tries().await;
             for lock in &mut locks {

@@ -14,7 +14,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Json, Router};
-use leasehold_consensus::{Node, Readiness, build_id};
+use leasehold_consensus::{Node, ReadPacer, Readiness, build_id};
 use leasehold_platform::net::{PlaintextMode, TlsPolicy};
 use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
@@ -90,13 +90,15 @@ async fn serve_metrics(
     let client = v1::HttpClient::authenticate(peer, &headers, &state.calls).identity;
     let names = state.calls.metrics_name_filter(client).await;
     let ready = state.health.readiness() == Readiness::Ready;
-    let text = node_metrics::render(&state.node, ready, &names).await
-        + &limit_use::render(&state.node, &names).await
-        + &node_metrics::render_tls_metrics(state.security.as_ref(), state.is_plaintext_exposed)
-        + &node_metrics::render_access_metrics()
-        + &namespaces::render_oldest_holders(&state.node, &names).await
-        + &namespaces::render_calls(&state.calls.call_totals(), state.metrics_principals, &names)
-        + &tracked::render(&state.node, &state.calls.local_failed_tries(), &names);
+    let mut text = node_metrics::render(&state.node, ready, &names).await;
+    // The histograms are bounded, but can have thousands of lines.
+    ReadPacer::default().record_bytes(text.len()).await;
+    text += &limit_use::render(&state.node, &names).await;
+    text += &node_metrics::render_tls_metrics(state.security.as_ref(), state.is_plaintext_exposed);
+    text += &node_metrics::render_access_metrics();
+    text += &namespaces::render_oldest_holders(&state.node, &names).await;
+    text += &namespaces::render_calls(&state.calls.call_totals(), state.metrics_principals, &names);
+    text += &tracked::render(&state.node, &state.calls.local_failed_tries(), &names).await;
     ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }
 

@@ -1,6 +1,6 @@
 //! Computes the utilization of limits, for `/metrics` and for the calls that read and change limits.
 
-use leasehold_consensus::Node;
+use leasehold_consensus::{Node, ReadPacer};
 use leasehold_state_machine::{Limit, NamespaceUsage};
 
 use super::names::NameFilter;
@@ -17,22 +17,26 @@ pub(crate) async fn fullest_namespaces(
     count: usize,
     include: impl Fn(&NamespaceUsage) -> bool,
 ) -> Vec<NamespaceUsage> {
-    let mut fullest = Vec::new();
+    let (mut fullest, mut pacer) = (Vec::new(), ReadPacer::default());
     for chunk_index in 0.. {
         let Some(usage) = node.state().namespaces_in_chunk(chunk_index) else { break };
         fullest.extend(usage.into_iter().filter(&include));
         keep_fullest(&mut fullest, count);
-        tokio::task::consume_budget().await;
+        pacer.record_chunk().await;
     }
     fullest
 }
 
 fn keep_fullest(usage: &mut Vec<NamespaceUsage>, count: usize) {
     let ratio = |usage: &NamespaceUsage| usage_ratio(usage.lease_count, usage.leases_max);
-    usage.sort_unstable_by(|one, other| {
+    let fullest_first = |one: &NamespaceUsage, other: &NamespaceUsage| {
         ratio(other).total_cmp(&ratio(one)).then_with(|| one.namespace.cmp(&other.namespace))
-    });
-    usage.truncate(count);
+    };
+    if usage.len() > count {
+        usage.select_nth_unstable_by(count, fullest_first);
+        usage.truncate(count);
+    }
+    usage.sort_unstable_by(fullest_first);
 }
 
 fn usage_ratio(used: u64, max: u64) -> f64 {

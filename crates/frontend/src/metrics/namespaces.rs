@@ -4,15 +4,12 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use leasehold_consensus::Node;
+use leasehold_consensus::{Node, ReadPacer};
 use leasehold_state_machine::{ApplyStats, HOLD_BUCKETS_MS, NamespaceStats, STATS_NAMESPACES_MAX, WAIT_BUCKETS_MS};
 
 use super::names::NameFilter;
 use super::text::{MetricsText, duration_histogram, label, seconds};
 use crate::activity::{CallCounts, CallTotals, OTHER};
-
-/// A chunk has a few hundred grants.
-const CHUNKS_PER_YIELD: usize = 8;
 
 /// Renders the calls that this node has served.
 pub(crate) fn render_calls(totals: &CallTotals, with_principals: bool, names: &NameFilter<'_>) -> String {
@@ -65,17 +62,15 @@ fn add_stats(total: &mut NamespaceStats, part: &NamespaceStats) {
 
 /// Scans all grants. The state is locked for one chunk at a time.
 pub(crate) async fn render_oldest_holders(node: &Node, names: &NameFilter<'_>) -> String {
-    let mut oldest = OldestHolders::default();
+    let (mut oldest, mut pacer) = (OldestHolders::default(), ReadPacer::default());
     if super::is_up_to_date(node) {
         for chunk_index in 0.. {
             match node.state().holder_ages_in_chunk(chunk_index) {
                 Some(ages) => ages.for_each(|(namespace, age_ms)| oldest.record(namespace, age_ms)),
                 None => break,
             }
-            if (chunk_index + 1).is_multiple_of(CHUNKS_PER_YIELD) {
-                oldest.fold_youngest();
-                tokio::task::yield_now().await;
-            }
+            oldest.fold_youngest();
+            pacer.record_chunk().await;
         }
     }
     oldest.render(|name| names.namespace_or_other(name))

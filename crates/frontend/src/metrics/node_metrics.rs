@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use leasehold_consensus::{Node, NodeMetrics, build_id};
+use leasehold_consensus::{Node, NodeMetrics, ReadPacer, build_id};
 use leasehold_os::memory;
 use leasehold_platform::net::TlsPolicy;
 use leasehold_state_machine::{OwningSide, WAIT_BUCKETS_MS};
@@ -37,11 +37,11 @@ pub(crate) async fn render(node: &Node, ready: bool, names: &NameFilter<'_>) -> 
 }
 
 async fn longest_wait(node: &Node) -> Duration {
-    let mut longest_ms = 0;
+    let (mut longest_ms, mut pacer) = (0, ReadPacer::default());
     for chunk_index in 0.. {
         let Some(wait_ms) = node.state().longest_wait_in_chunk(chunk_index) else { break };
         longest_ms = longest_ms.max(wait_ms);
-        tokio::task::consume_budget().await;
+        pacer.record_chunk().await;
     }
     Duration::from_millis(longest_ms)
 }

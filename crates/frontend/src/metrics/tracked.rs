@@ -2,12 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use leasehold_consensus::Node;
-use leasehold_state_machine::TrackedLockView;
+use leasehold_consensus::{Node, ReadPacer};
+use leasehold_state_machine::{LockName, StateMachine, TrackedLockView};
 
 use super::names::NameFilter;
 use super::text::{MetricsText, seconds};
 use crate::activity::FailedTries;
+
+/// Reading a tracked lock, which compares its name with every pattern, costs about as much as copying this many rows.
+const ROWS_PER_TRACKED_LOCK: usize = 8;
 
 /// The name, the help text and the value of a metric. A lock without a value has no series.
 type LockMetric = (&'static str, &'static str, fn(&TrackedLockView<'_>) -> Option<f64>);
@@ -70,29 +73,56 @@ fn threshold(ms: u64) -> Option<f64> {
     (ms > 0).then(|| seconds(ms))
 }
 
-pub(crate) fn render(node: &Node, failed: &BTreeMap<(String, String), FailedTries>, names: &NameFilter<'_>) -> String {
-    let (mut locks, mut prefixes) = (Vec::new(), Vec::new());
-    if super::is_up_to_date(node) {
-        // Only copy while the state is locked. The number of tracked locks is bounded.
-        let state = node.state();
-        locks.extend(state.tracked_locks().filter(TrackedLockView::has_metrics).map(|view| {
-            ((view.namespace.to_owned(), view.name.to_owned()), LOCK_METRICS.map(|(_, _, value)| value(&view)))
-        }));
-        prefixes.extend(state.tracked_patterns().map(|(pattern, _, is_full)| (pattern.clone(), is_full)));
+/// Returns what `read` returns for those of `names` that are tracked. The state is locked for one of them at a time.
+pub(crate) async fn read_tracked_locks<T>(
+    node: &Node,
+    names: &[LockName],
+    read: impl Fn(&StateMachine, TrackedLockView<'_>) -> Option<T>,
+) -> Vec<T> {
+    let (mut results, mut pacer) = (Vec::new(), ReadPacer::default());
+    for name in names {
+        {
+            let state = node.state();
+            results.extend(state.tracked_lock(name).and_then(|lock| read(&state, lock)));
+        }
+        pacer.record_rows(ROWS_PER_TRACKED_LOCK).await;
     }
-    let locks: Vec<_> =
-        locks.iter().map(|(lock, values)| (names.lock(&lock.0, "lock", &lock.1), lock, values)).collect();
+    results
+}
+
+pub(crate) async fn render(
+    node: &Node,
+    failed: &BTreeMap<(String, String), FailedTries>,
+    names: &NameFilter<'_>,
+) -> String {
+    let (mut tracked, mut prefixes) = (Vec::new(), Vec::new());
+    if super::is_up_to_date(node) {
+        let state = node.state();
+        tracked = state.tracked_lock_names();
+        let patterns = state.tracked_patterns();
+        let patterns = patterns.filter(|(pattern, ..)| pattern.prefix().is_some() && !pattern.without_metrics);
+        prefixes.extend(patterns.map(|(pattern, _, is_full)| (pattern.clone(), is_full)));
+    }
+    let samples = read_tracked_locks(node, &tracked, |_, view| {
+        let lock = (view.namespace.to_owned(), view.name.to_owned());
+        view.has_metrics().then(|| (lock, LOCK_METRICS.map(|(_, _, value)| value(&view))))
+    });
+    let (mut locks, mut pacer) = (Vec::new(), ReadPacer::default());
+    for (lock, values) in samples.await {
+        locks.push((names.lock(&lock.0, "lock", &lock.1), lock, values));
+        pacer.record_rows(1).await;
+    }
     let mut output = MetricsText::default();
     for (index, (name, help, _)) in LOCK_METRICS.into_iter().enumerate() {
         let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
         output.labeled(name, kind, help, locks.iter().filter_map(|(labels, _, values)| Some((labels, values[index]?))));
+        pacer.record_rows(locks.len()).await;
     }
     let help = "Failed try-locks of a tracked lock on this node";
-    let failed = locks.iter().map(|(labels, lock, _)| (labels, failed.get(*lock).map_or(0, |tries| tries.count)));
+    let failed = locks.iter().map(|(labels, lock, _)| (labels, failed.get(lock).map_or(0, |tries| tries.count)));
     output.labeled("leasehold_tracked_failed_tries_total", "counter", help, failed);
     let full = prefixes
         .iter()
-        .filter(|(pattern, _)| pattern.prefix().is_some() && !pattern.without_metrics)
         .map(|(pattern, is_full)| (names.lock(&pattern.namespace, "pattern", &pattern.pattern), u8::from(*is_full)));
     output.labeled("leasehold_tracked_prefix_full", "gauge", "1 if a prefix cannot track any more locks", full);
     output.0

@@ -68,9 +68,7 @@ impl Account {
         let is_covered = match self.credential {
             Credential::None => true,
             Credential::Password(_) => namespace == self.default_namespace,
-            Credential::Token(hash) => {
-                state.access_entries().any(|entry| entry.tokens.contains(&hash) && entry.covers_namespace(namespace))
-            }
+            Credential::Token(hash) => state.access_entry(&hash).is_some_and(|entry| entry.covers_namespace(namespace)),
         };
         is_covered.then(|| Self { database, namespace: namespace.to_owned(), ..self.clone() })
     }
@@ -109,7 +107,7 @@ pub(super) async fn find_account_by_token(calls: &CallHandler, token: &[u8], tim
     let hash = TokenHash::from_token(token);
     let find = || {
         let state = calls.node().state();
-        let entry = state.access_entries().find(|entry| !entry.configured && entry.tokens.contains(&hash))?;
+        let entry = state.access_entry(&hash).filter(|entry| !entry.configured)?;
         Some(Arc::new(Account::from_token(entry, hash, &calls.options().redis.namespace)))
     };
     if let Some(found) = find() {

@@ -22,6 +22,7 @@ mod http;
 mod isolation;
 mod levels;
 mod limits;
+mod listing;
 mod lock_metrics;
 mod log_capture;
 mod metrics;

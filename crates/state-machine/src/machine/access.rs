@@ -15,6 +15,16 @@ impl StateMachine {
         self.tables.access().iter().map(|(_, entry)| entry)
     }
 
+    /// Iterates over the principals in name order, starting after `after`.
+    pub fn access_entries_by_name(&self, after: Option<&str>) -> impl Iterator<Item = &AccessEntry> {
+        self.tables.access().iter_by_name(after)
+    }
+
+    #[must_use]
+    pub fn access_entry_by_name(&self, name: &str) -> Option<&AccessEntry> {
+        self.tables.access().get(self.tables.access().find_by_name(name)?)
+    }
+
     /// Returns the principal that has this access token.
     #[must_use]
     pub fn access_entry(&self, token: &TokenHash) -> Option<&AccessEntry> {

@@ -2,6 +2,7 @@
 
 use std::ops::Bound;
 
+use super::lock_search::LockName;
 use super::state::StateMachine;
 use crate::codec::GrantRecords;
 use crate::tables::keys::LockKey;
@@ -98,18 +99,26 @@ impl StateMachine {
         LockKey::with_key_str(namespace, name, |key| rows.find(key)).map(|slot| &rows.value_at(slot).history)
     }
 
-    /// Iterates over the tracked locks, by namespace and name.
+    /// Returns the names of the tracked locks, in order.
+    #[must_use]
+    pub fn tracked_lock_names(&self) -> Vec<LockName> {
+        let rows = self.tables.tracked().rows.iter().filter(|(_, row)| !row.history.is_tombstone());
+        rows.map(|(key, _)| LockName::from_key(key)).collect()
+    }
+
+    /// Returns a lock if it is tracked. This compares its name with every pattern.
+    #[must_use]
+    pub fn tracked_lock(&self, lock: &LockName) -> Option<TrackedLockView<'_>> {
+        let rows = &self.tables.tracked().rows;
+        let row = rows.row(LockKey::with_key_str(&lock.namespace, &lock.name, |key| rows.find(key))?);
+        let history = Some(&row.value.history).filter(|history| !history.is_tombstone())?;
+        let (namespace, name, pattern) = (row.key.namespace(), row.key.name(), self.pattern_of(&row.key)?);
+        Some(TrackedLockView { namespace, name, pattern, history, lock: self.get_lock_truncated(namespace, name, 1) })
+    }
+
+    /// Iterates over the tracked locks, by namespace and name. Only for tests, because a node reads one at a time.
     pub fn tracked_locks(&self) -> impl Iterator<Item = TrackedLockView<'_>> {
-        self.tables.tracked().rows.iter().filter(|(_, row)| !row.history.is_tombstone()).filter_map(|(key, row)| {
-            let (namespace, name, pattern) = (key.namespace(), key.name(), self.pattern_of(key)?);
-            Some(TrackedLockView {
-                namespace,
-                name,
-                pattern,
-                history: &row.history,
-                lock: self.get_lock_truncated(namespace, name, 1),
-            })
-        })
+        self.tracked_lock_names().into_iter().filter_map(|lock| self.tracked_lock(&lock))
     }
 
     /// Iterates over the patterns, each with its number of tracked locks and whether it has no room for more.

@@ -99,27 +99,6 @@ impl StateMachine {
         self.tables.locks().get(&LockKey::new(namespace, name)).map_or(0, Lock::waiter_count)
     }
 
-    /// Lists the locks that have a holder, waiter or lock delay and whose name starts with `prefix`, in name order
-    /// starting after `after`. Each view lists at most [`LISTED_MAX`] holders and as many waiters.
-    #[must_use]
-    pub fn list_locks(&self, namespace: &str, prefix: &str, after: Option<&str>, max: usize) -> Vec<LockView> {
-        let first = LockKey::new(namespace, prefix);
-        let from = match after.map(|after| LockKey::new(namespace, after)) {
-            Some(after) if after >= first => Bound::Excluded(after),
-            _ => Bound::Included(first.clone()),
-        };
-        let locks = self.tables.locks().range(from.as_ref(), &first).take(max);
-        locks.map(|(key, lock)| self.lock_view(key, Some(lock), LISTED_MAX)).collect()
-    }
-
-    /// Returns the first namespace after `after` in which [`Self::list_locks`] finds a lock.
-    #[must_use]
-    pub fn next_namespace_with_locks(&self, after: Option<&str>) -> Option<String> {
-        // A key continues its namespace with NUL, so this sorts after all keys of `after`.
-        let (from, all) = (LockKey::new(&format!("{}\u{1}", after.unwrap_or_default()), ""), LockKey::EMPTY);
-        self.tables.locks().range(Bound::Included(&from), &all).next().map(|(key, _)| key.namespace().to_owned())
-    }
-
     /// Returns the remaining TTL of a lease, in ms of log time.
     #[must_use]
     pub fn lease_left_ms(&self, lease: LeaseId) -> Option<u64> {
@@ -196,13 +175,17 @@ impl StateMachine {
         })
     }
 
-    /// Lists the open sessions of a namespace in id order, starting after `after`.
+    /// Iterates over the open sessions of a namespace in id order, starting after `after`.
+    pub fn session_ids(&self, namespace: &str, after: Option<LeaseId>) -> impl Iterator<Item = LeaseId> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let found = self.tables.namespace(namespace).into_iter();
+        found.flat_map(move |found| found.sessions.range((from, Bound::Unbounded))).copied()
+    }
+
+    /// Returns the first `max` of [`Self::session_ids`]. Only for tests, because each view can have a thousand grants.
     #[must_use]
     pub fn list_sessions(&self, namespace: &str, after: Option<LeaseId>, max: usize) -> Vec<SessionView> {
-        let Some(found) = self.tables.namespace(namespace) else { return Vec::new() };
-        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
-        let ids = found.sessions.range((from, Bound::Unbounded)).take(max);
-        ids.filter_map(|session| self.get_session(*session)).collect()
+        self.session_ids(namespace, after).take(max).filter_map(|session| self.get_session(session)).collect()
     }
 
     /// Returns the status of a request. A rejected request had no effect, so it is reported as unknown.
@@ -261,7 +244,7 @@ impl StateMachine {
         LossView { token: loss.token, reason: loss.reason, note, ago_ms: loss.lost_at.ms_until(self.now()) }
     }
 
-    fn lock_view(&self, key: &LockKey, lock: Option<&Lock>, listed_max: usize) -> LockView {
+    pub(super) fn lock_view(&self, key: &LockKey, lock: Option<&Lock>, listed_max: usize) -> LockView {
         let holders = lock.map_or(&[][..], |lock| lock.holders());
         LockView {
             namespace: key.namespace().to_owned(),

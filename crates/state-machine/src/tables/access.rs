@@ -5,6 +5,7 @@
 //! its entry and ends its waits. Its locks are not touched, so the cost does not depend on how many it holds.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 
 use serde::{Deserialize, Serialize};
 
@@ -87,6 +88,11 @@ impl AccessTable {
     /// Iterates over all principals in ID order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (PrincipalId, &AccessEntry)> {
         self.entries.iter().map(|(principal_id, entry)| (*principal_id, &entry.entry))
+    }
+
+    pub(crate) fn iter_by_name(&self, after: Option<&str>) -> impl Iterator<Item = &AccessEntry> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        self.by_name.range::<str, _>((from, Bound::Unbounded)).map(|(_, principal_id)| self.expect_entry(*principal_id))
     }
 
     fn add_to_indexes(&mut self, principal_id: PrincipalId, entry: &AccessEntry) {

@@ -20,9 +20,6 @@ impl LockKey {
         Self::with_key_str(namespace, name, |text| Self(text.into()))
     }
 
-    /// A prefix of every key.
-    pub(crate) const EMPTY: Self = Self(ArcStr::new());
-
     /// Passes the key string to `callback` without allocating. The string can be used for table lookups.
     pub(crate) fn with_key_str<T>(namespace: &str, name: &str, callback: impl FnOnce(&str) -> T) -> T {
         thread_local! {

@@ -3,6 +3,8 @@
 //! Most locks are held briefly and few are ever listed. Names are therefore sorted in occasional batches, and a lock
 //! that is created and removed between batches is never sorted. A listing also scans the unsorted names.
 
+pub(crate) mod search;
+
 use std::collections::BTreeSet;
 use std::ops::Bound;
 

@@ -18,7 +18,7 @@ mod lease_ends;
 mod leases;
 pub(crate) mod limit_overrides;
 mod lock_delays;
-mod locks;
+pub(crate) mod locks;
 mod loss_records;
 pub(crate) mod occupancy;
 pub(crate) mod owners;

@@ -1,12 +1,18 @@
 //! Read-only endpoints for locks, sessions and the cluster. The responses match the CLI's `-o json` output.
 
+use leasehold_consensus::runtime;
 use leasehold_json::{HistoryJson, LockJson, SessionJson, StatusJson, TopJson, TrackedJson, TrendsJson, non_empty};
 use leasehold_proto::v1;
 use leasehold_state_machine::Role;
+use prost::Message;
 use serde::Serialize;
 
 use super::fields::JsonFields;
 use super::{EndpointResult, LabeledResponse, RequestHandler};
+use crate::error::CallError;
+
+/// The largest result, as protobuf, that is converted to JSON on a thread of the runtime.
+const INLINE_BYTES_MAX: usize = 8 * 1024;
 
 #[derive(Debug, Serialize)]
 struct LocksJson<'a> {
@@ -50,8 +56,11 @@ impl RequestHandler<'_> {
         };
         fields.finish()?;
         let page = self.calls.list(message, self.timing, self.client.identity).await?;
-        let locks = page.locks.iter().map(Into::into).collect();
-        Ok(LabeledResponse::ok(&LocksJson { locks, next_page_token: non_empty(&page.next_page_token) }))
+        respond_with(page, |page| {
+            let locks = page.locks.iter().map(Into::into).collect();
+            LabeledResponse::ok(&LocksJson { locks, next_page_token: non_empty(&page.next_page_token) })
+        })
+        .await
     }
 
     pub(super) async fn get_lock(&self, mut fields: JsonFields) -> EndpointResult {
@@ -59,7 +68,7 @@ impl RequestHandler<'_> {
         fields.finish()?;
         let found =
             self.calls.get(v1::GetRequest { namespace, name, stale: false }, self.timing, self.client.identity).await?;
-        Ok(LabeledResponse::ok(&LockJson::from(&found.lock.unwrap_or_default())))
+        respond_with(found.lock.unwrap_or_default(), |lock| LabeledResponse::ok(&LockJson::from(lock))).await
     }
 
     pub(super) async fn history(&self, mut fields: JsonFields) -> EndpointResult {
@@ -70,7 +79,7 @@ impl RequestHandler<'_> {
             .calls
             .history(v1::HistoryRequest { namespace, name, limit }, self.timing, self.client.identity)
             .await?;
-        Ok(LabeledResponse::ok(&HistoryJson::from(&history)))
+        respond_with(history, |history| LabeledResponse::ok(&HistoryJson::from(history))).await
     }
 
     pub(super) async fn list_tracked(&self, mut fields: JsonFields) -> EndpointResult {
@@ -78,20 +87,20 @@ impl RequestHandler<'_> {
             v1::ListTrackedRequest { namespace: fields.take_string("namespace")?, runs: fields.take_u32("runs")? };
         fields.finish()?;
         let tracked = self.calls.list_tracked(message, self.timing, self.client.identity).await?;
-        Ok(LabeledResponse::ok(&TrackedJson::from(&tracked)))
+        respond_with(tracked, |tracked| LabeledResponse::ok(&TrackedJson::from(tracked))).await
     }
 
     pub(super) async fn top(&self, mut fields: JsonFields) -> EndpointResult {
         let message = v1::TopRequest { namespace: fields.take_string("namespace")?, limit: fields.take_u32("limit")? };
         fields.finish()?;
         let top = self.calls.top(message, self.timing, self.client.identity).await?;
-        Ok(LabeledResponse::ok(&TopJson::from(&top)))
+        respond_with(top, |top| LabeledResponse::ok(&TopJson::from(top))).await
     }
 
     pub(super) async fn trends(&self, fields: JsonFields) -> EndpointResult {
         fields.finish()?;
         let trends = self.calls.trends(v1::TrendsRequest {}, self.timing, self.client.identity).await?;
-        Ok(LabeledResponse::ok(&TrendsJson::from(&trends)))
+        respond_with(trends, |trends| LabeledResponse::ok(&TrendsJson::from(trends))).await
     }
 
     pub(super) async fn list_sessions(&self, mut fields: JsonFields) -> EndpointResult {
@@ -103,8 +112,11 @@ impl RequestHandler<'_> {
         };
         fields.finish()?;
         let page = self.calls.list_sessions(message, self.timing, self.client.identity).await?;
-        let sessions = page.sessions.iter().map(Into::into).collect();
-        Ok(LabeledResponse::ok(&SessionsJson { sessions, next_page_token: non_empty(&page.next_page_token) }))
+        respond_with(page, |page| {
+            let sessions = page.sessions.iter().map(Into::into).collect();
+            LabeledResponse::ok(&SessionsJson { sessions, next_page_token: non_empty(&page.next_page_token) })
+        })
+        .await
     }
 
     pub(super) async fn cluster_status(&self, fields: JsonFields) -> EndpointResult {
@@ -130,4 +142,13 @@ impl RequestHandler<'_> {
             has_admin_token,
         }
     }
+}
+
+/// Converts the result of a read to JSON. Serializing cannot yield, and takes milliseconds for a full page, so a large
+/// result goes to another thread.
+async fn respond_with<M: Message + 'static>(result: M, to_json: fn(&M) -> LabeledResponse) -> EndpointResult {
+    if result.encoded_len() <= INLINE_BYTES_MAX {
+        return Ok(to_json(&result));
+    }
+    Ok(runtime::spawn_blocking(move || to_json(&result)).await.map_err(|_| CallError::Stopping)?)
 }
