@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::entry_events::EntryEvents;
 use super::filter::{WatchFilter, WatchTarget};
+use super::history_index::HistoryIndex;
 use super::index::{WatchIndex, WatchSignal};
 use super::loss_reasons::LossReasonCache;
 use super::ring::{EventChunk, EventGap, EventRing, RingLimits, last_revision_of};
@@ -38,8 +39,9 @@ pub(crate) struct EventBus {
     leader_lost: Notify,
     pub(super) loss_reason_cache: LossReasonCache,
     pub(super) wall_clock_map: Mutex<WallClockMap>,
-    /// Held while scanning for a lock's history, so that all such scans together use at most one core.
-    pub(super) history_scan_lock: tokio::sync::Mutex<()>,
+    pub(super) history_index: tokio::sync::Mutex<HistoryIndex>,
+    /// The capacity of the ring.
+    pub(super) events_max: usize,
     /// See [`EventBus::access_version`].
     access_version: watch::Sender<u64>,
     stop: CancellationToken,
@@ -67,7 +69,8 @@ impl EventBus {
             leader_lost: Notify::new(),
             loss_reason_cache: LossReasonCache::default(),
             wall_clock_map: Mutex::new(WallClockMap::starting_after(0, clock)),
-            history_scan_lock: tokio::sync::Mutex::default(),
+            history_index: tokio::sync::Mutex::default(),
+            events_max: options.watch_events_max,
             access_version: watch::Sender::default(),
             stop: CancellationToken::new(),
         })
@@ -166,6 +169,12 @@ impl EventBus {
     pub(super) fn events_after(&self, revision: Revision) -> Result<EventChunk, EventGap> {
         let chunk = self.ring.lock().events_after(revision, ENTRIES_PER_READ)?;
         Ok(chunk.unpack())
+    }
+
+    /// Returns the events of the first entry that can have any after `revision`. The result is empty if there is none.
+    pub(super) fn entry_after(&self, revision: Revision) -> Result<Arc<[Event]>, EventGap> {
+        let chunk = self.ring.lock().events_after(revision, 1)?;
+        Ok(chunk.unpack().entries.pop().unwrap_or_default())
     }
 
     #[cfg(test)]

@@ -1,50 +1,88 @@
 //! The history of a lock, built from the recent events.
-//!
-//! Each call scans the whole ring, which `watch_events_max` bounds. An index by lock would slow down every apply.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
+use leasehold_consensus::ReadPacer;
 use leasehold_proto::v1;
-use leasehold_state_machine::{Event, EventKind, FencingToken, LockView, LogTime, LossReason, Mode, RequestId};
+use leasehold_state_machine::{
+    Event, EventKind, FencingToken, LockView, LogTime, LossReason, Mode, RequestId, Revision,
+};
 
 use super::EventBus;
-use super::ring::last_revision_of;
+use super::history_index::HistoryIndex;
+use super::ring::{last_revision_of, previous_revision};
 use crate::convert::{history_entry, loss_reason};
+
+/// The index is rebuilt once it has seen this many times the events that the ring can hold. That bounds its memory.
+const INDEXED_RINGS_MAX: usize = 2;
 
 impl EventBus {
     /// Returns the history of `lock`, which was read at log index `through`. The event bus must already have received
     /// that entry.
     pub(crate) async fn history(&self, lock: &LockView, through: u64, limit: usize) -> v1::HistoryResponse {
-        let _scan_guard = self.history_scan_lock.lock().await;
-        let (after_index, mut since) = self.wall_clock_map.lock().history_start();
-        let mut cursor = last_revision_of(after_index);
-        let mut timeline = Timeline::new(lock, limit);
-        while cursor < last_revision_of(through) {
-            let chunk = match self.events_after(cursor) {
+        let through = last_revision_of(through);
+        // One more than the limit, to detect truncation.
+        let revisions = self.history_revisions(lock, through, limit + 1).await;
+        let start = last_revision_of(self.wall_clock_map.lock().history_start().0);
+        let (mut timeline, mut pacer) = (Timeline::new(lock, limit), ReadPacer::default());
+        let mut entry: Arc<[Event]> = Arc::default();
+        for revision in revisions.into_iter().filter(|revision| *revision > start) {
+            if entry.first().is_none_or(|first| first.revision.index != revision.index) {
+                // The ring may have dropped the entry since it was indexed.
+                entry = self.entry_after(previous_revision(revision)).unwrap_or_default();
+                pacer.record_rows(entry.len()).await;
+            }
+            let event = entry.get(revision.ordinal as usize).filter(|event| event.revision == revision);
+            if let Some(event) = event.filter(|event| is_event_for_lock(lock, event)) {
+                timeline.add_event(event, self.wall_clock_map.lock().unix_ms(event));
+            }
+        }
+        let since = self.history_start_unix_ms();
+        let now = self.wall_clock_map.lock().now_unix_ms();
+        timeline.finish(since.unwrap_or(now), now)
+    }
+
+    /// Brings the index up to `through`, and looks up the lock. See [`HistoryIndex::revisions_of`].
+    async fn history_revisions(&self, lock: &LockView, through: Revision, ended_max: usize) -> BTreeSet<Revision> {
+        let mut index = self.history_index.lock().await;
+        if index.event_count > self.events_max.saturating_mul(INDEXED_RINGS_MAX) {
+            *index = HistoryIndex::default();
+        }
+        while index.end_revision < through {
+            let chunk = match self.events_after(index.end_revision) {
                 Ok(chunk) => chunk,
-                // The ring has dropped events, so restart after the gap.
+                // The ring has dropped all events that were indexed.
                 Err(gap) => {
-                    (cursor, since, timeline) = (gap.oldest_revision, None, Timeline::new(lock, limit));
+                    *index = HistoryIndex::starting_after(gap.oldest_revision);
                     continue;
                 }
             };
-            {
-                let unix_ms = |event: &Event| self.wall_clock_map.lock().unix_ms(event);
-                let events = chunk.entries.iter().flat_map(|events| events.iter());
-                let events = events.filter(|event| event.revision > cursor && event.revision.index <= through);
-                since = since.into_iter().chain(events.clone().next().map(unix_ms)).min();
-                events
-                    .filter(|event| is_event_for_lock(lock, event))
-                    .for_each(|event| timeline.add_event(event, unix_ms(event)));
-            }
+            let indexed = std::mem::replace(&mut index.end_revision, chunk.end_revision);
+            let events = chunk.entries.iter().flat_map(|events| events.iter());
+            events.filter(|event| event.revision > indexed).for_each(|event| index.add(event));
             if !chunk.has_more {
                 break;
             }
-            cursor = chunk.end_revision;
+            // Pausing, as a `ReadPacer` would, could let a busy node drop the events faster than they are indexed.
             tokio::task::yield_now().await;
         }
-        let now = self.wall_clock_map.lock().now_unix_ms();
-        timeline.finish(since.unwrap_or(now), now)
+        index.revisions_of(lock, through, ended_max)
+    }
+
+    /// Returns the time since which this node has all events, or `None` if it has none and the time is unknown.
+    fn history_start_unix_ms(&self) -> Option<u64> {
+        let (after_index, mut started_unix_ms) = self.wall_clock_map.lock().history_start();
+        let mut start = last_revision_of(after_index);
+        loop {
+            match self.entry_after(start) {
+                Ok(entry) => {
+                    let oldest_unix_ms = entry.first().map(|event| self.wall_clock_map.lock().unix_ms(event));
+                    return started_unix_ms.into_iter().chain(oldest_unix_ms).min();
+                }
+                Err(gap) => (start, started_unix_ms) = (last_revision_of(gap.oldest_revision.index), None),
+            }
+        }
     }
 
     /// Returns the wall-clock time since an event at log time `time`. The event bus must already have received it.
@@ -146,7 +184,7 @@ impl<'a> Timeline<'a> {
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{GrantOutcome, GrantedLock, LeaseId, LockRequest, Revision};
+    use leasehold_state_machine::{GrantOutcome, GrantedLock, LeaseId, LockRequest};
 
     use super::*;
 

@@ -16,6 +16,7 @@ mod bus;
 mod entry_events;
 mod filter;
 mod history;
+mod history_index;
 mod index;
 mod loss_reasons;
 mod ring;
