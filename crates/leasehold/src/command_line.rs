@@ -134,7 +134,9 @@ fn misspelled_variable_warning(name: &str) -> Option<String> {
     if known.contains(name) {
         return None;
     }
-    let candidates = known.iter().filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
+    // Comparing the lengths first bounds the work for a long name.
+    let candidates = known.iter().filter(|known| upper.chars().nth(known.len() + 2).is_none());
+    let candidates = candidates.filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
     let suggestion = candidates.min_by_key(|known| strsim::damerau_levenshtein(known, &upper))?;
     Some(format!("ignoring unknown variable {name}: did you mean {suggestion}?"))
 }

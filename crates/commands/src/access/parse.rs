@@ -82,7 +82,9 @@ pub(super) fn find_principal(entries: &[AccessEntry], name: &str) -> Result<Stri
     // that one by mistake would cost it all its locks.
     let wanted = name.to_lowercase();
     let distance = |entries: &&str| strsim::damerau_levenshtein(&entries.to_lowercase(), &wanted);
-    let nearest = names().min_by_key(distance).filter(|entries| distance(entries) <= EDIT_DISTANCE_MAX);
+    // Comparing the lengths first bounds the work for a long name.
+    let candidates = names().filter(|known| wanted.chars().nth(known.len() + EDIT_DISTANCE_MAX).is_none());
+    let nearest = candidates.min_by_key(distance).filter(|entries| distance(entries) <= EDIT_DISTANCE_MAX);
     let advice = match nearest {
         Some(nearest) => format!("did you mean {}?", sanitize(nearest)),
         None => "run `leasehold access ls` to list the principals".to_owned(),

@@ -60,8 +60,11 @@ fn unknown_limit_message(name: &str, limits: &[LimitInfo]) -> String {
         words.sort_unstable();
         words.join("-")
     };
-    let distance = |info: &&LimitInfo| strsim::damerau_levenshtein(&sorted(&info.name), &sorted(name));
-    let nearest = limits.iter().min_by_key(distance).filter(|info| distance(info) <= EDIT_DISTANCE_MAX);
+    let wanted = sorted(name);
+    let distance = |info: &&LimitInfo| strsim::damerau_levenshtein(&sorted(&info.name), &wanted);
+    // Comparing the lengths first bounds the work for a long name.
+    let candidates = limits.iter().filter(|info| wanted.chars().nth(info.name.len() + EDIT_DISTANCE_MAX).is_none());
+    let nearest = candidates.min_by_key(distance).filter(|info| distance(info) <= EDIT_DISTANCE_MAX);
     match nearest {
         Some(info) => format!("unknown limit {name:?}: did you mean {}?", cli_name(&info.name)),
         None => {

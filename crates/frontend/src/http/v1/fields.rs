@@ -12,6 +12,8 @@ use crate::error::CallError;
 
 /// Maximum number of characters of client input to quote in an error message.
 const DISPLAYED_CHARS_MAX: usize = 40;
+/// A name that is cut to this length is still too long to resemble any known field.
+const COMPARED_CHARS_MAX: usize = 40;
 /// Above this value, a float no longer identifies a unique integer.
 const SAFE_INTEGER_MAX: f64 = 9_007_199_254_740_991.0;
 
@@ -95,11 +97,12 @@ impl JsonFields {
     /// Fails if an unknown field remains, and suggests the closest known name.
     pub(super) fn finish(self) -> Result<(), CallError> {
         let Some((key, _)) = self.unread_fields.first() else { return Ok(()) };
-        let distance =
-            |candidate: &&&str| strsim::damerau_levenshtein(&normalize_name(candidate), &normalize_name(key));
+        // An edit distance costs the product of the two lengths, and the client chooses one of them.
+        let normalized: String = normalized_chars(key).take(COMPARED_CHARS_MAX).collect();
+        let distance = |candidate: &&&str| strsim::damerau_levenshtein(&normalize_name(candidate), &normalized);
         // Match both misspelled and abbreviated names.
         let is_similar = |candidate: &&&str| {
-            distance(candidate) <= 2 || normalize_name(candidate).starts_with(&normalize_name(key)) && key.len() > 1
+            distance(candidate) <= 2 || normalize_name(candidate).starts_with(&normalized) && key.len() > 1
         };
         let closest = self.known_names.iter().filter(is_similar).min_by_key(distance);
         let suggestion = closest.map_or(String::new(), |closest| format!(": did you mean {closest}?"));
