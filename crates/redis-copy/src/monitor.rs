@@ -14,7 +14,7 @@ use super::selection::Selection;
 use super::server::{Connection, Frame, Server, command};
 
 /// These commands change the lock that is their first argument.
-const WRITE_COMMANDS: &str = "set setnx setex psetex getset delex expire pexpire expireat pexpireat hincrby";
+const WRITE_COMMANDS: &str = "set setnx setex psetex getset delex delifeq expire pexpire expireat pexpireat hincrby";
 
 /// The address of each client, and a lock that it has written.
 pub(super) type Writers = BTreeMap<String, Bytes>;

@@ -45,7 +45,7 @@ pub(crate) enum Operation {
     },
     /// `DEL` and `UNLINK`.
     Delete,
-    /// `DELEX key IFEQ value`.
+    /// `DELEX key IFEQ value`, and Valkey's `DELIFEQ key value`.
     DeleteIfEqual(Bytes),
     /// `EXPIRE`, `PEXPIRE`, `EXPIREAT` and `PEXPIREAT`.
     Expire {
@@ -156,6 +156,7 @@ impl KeyOperation {
                 "DELEX with {}: only IFEQ is supported",
                 to_printable(condition)
             ))),
+            ("delifeq", [value]) => on_first_key(Operation::DeleteIfEqual(value.clone())),
             ("publish", _) => Ok(Self { operation: Operation::Publish, keys: Vec::new() }),
             ("setnx", [value]) => on_first_key(Operation::Setnx(value.clone())),
             ("set", [value, options @ ..]) => on_first_key(Operation::Set(parse_set(value, options)?)),

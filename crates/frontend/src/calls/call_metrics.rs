@@ -66,5 +66,6 @@ impl Drop for CallTimer {
 /// Returns whether a call acquires, renews or releases locks without waiting for another client.
 fn is_in_latency_trend(call: &str) -> bool {
     matches!(call, "acquire" | "release" | "renew" | "hold" | "end_hold" | "close_lease" | "try_lock" | "unlock")
-        || matches!(call, "set" | "setnx" | "del" | "delex" | "expire" | "pexpire" | "eval" | "evalsha" | "exec")
+        || matches!(call, "set" | "setnx" | "del" | "delex" | "delifeq" | "expire" | "pexpire")
+        || matches!(call, "eval" | "evalsha" | "exec")
 }

@@ -26,6 +26,19 @@ async fn owner_can_extend_and_release_with_ifeq() {
 }
 
 #[tokio::test]
+async fn delifeq_of_valkey_releases_only_for_the_owner() {
+    let (_server, mut client) = start_and_connect().await;
+    assert_eq!(client.call("DELIFEQ k me").await, Value::Integer(0));
+    client.call("SET k me NX PX 60000").await;
+    assert_eq!(client.call("DELIFEQ k you").await, Value::Integer(0));
+    assert_eq!(client.call("DELIFEQ k").await.expect_error(), "ERR wrong number of arguments for 'delifeq' command");
+    assert_eq!(client.call("DELIFEQ k me").await, Value::Integer(1));
+    client.call("SET k me NX PX 60000").await;
+    assert_eq!(client.eval("return redis.call('delifeq', KEYS[1], ARGV[1])", &["k"], &["me"]).await, Value::Integer(1));
+    assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
+}
+
+#[tokio::test]
 async fn ifeq_compares_binary_owners() {
     let (_server, mut client) = start_and_connect().await;
     let value = [0x00, 0xff, b'\r', b'\n'];

@@ -78,6 +78,7 @@ static COMMANDS: &[CommandSpec] = &[
     pubsub_command("unsubscribe", -1, "Unsubscribes from channels."),
     write_command("del", -2, (1, -1, 1), "Releases locks."),
     write_command("delex", -2, (1, 1, 1), "Releases a lock; with IFEQ, only if the owner matches."),
+    write_command("delifeq", 3, (1, 1, 1), "Releases a lock if the owner matches."),
     write_command("expire", -3, (1, 1, 1), "Sets the TTL of a held lock in seconds."),
     write_command("mset", -3, (1, -1, 2), "Acquires several locks."),
     write_command("msetnx", -3, (1, -1, 2), "Acquires several locks if all are free."),

@@ -16,8 +16,8 @@ use crate::calls::RedisRejection;
 use crate::error::{CallError, status};
 
 /// Unsupported commands that libraries send to detect features, and whose failure they tolerate.
-const PROBES: [&str; 10] =
-    ["cluster", "config", "delex", "delifeq", "module", "pubsub", "spublish", "ssubscribe", "wait", "waitaof"];
+const PROBES: [&str; 9] =
+    ["cluster", "config", "delex", "module", "pubsub", "spublish", "ssubscribe", "wait", "waitaof"];
 /// No Redis command has a longer name.
 const COMMAND_BYTES_MAX: usize = 20;
 
