@@ -42,6 +42,10 @@ pub(super) fn parse(body: &[u8]) -> Result<JsonFields, HttpError> {
     match serde_json::from_str(&text) {
         Ok(Value::Object(object)) => Ok(JsonFields::new(String::new(), object)),
         Ok(other) => Err(HttpError::InvalidJson(format!("it is {}", describe_type(&other)))),
+        // Only the text distinguishes serde_json's errors. Its two errors for an unpaired surrogate have these words.
+        Err(error) if error.to_string().contains("hex escape") => {
+            Err(HttpError::LoneSurrogate { line: error.line(), column: error.column() })
+        }
         Err(error) => Err(HttpError::InvalidJson(error.to_string())),
     }
 }
@@ -74,6 +78,10 @@ mod tests {
             (b"{\"lock\": }", "line 1 column 10"),
             (b"[1]", "it is a list"),
             (b"{\"a\": \"\xff\"}", "UTF-8"),
+            (br#"{"a": "\ud83d"}"#, "half of a UTF-16 surrogate pair, at line 1 column 14"),
+            (br#"{"a": "\ud83d\u0041"}"#, "half of a UTF-16 surrogate pair"),
+            (br#"{"a": "\ude00"}"#, "half of a UTF-16 surrogate pair"),
+            (br#"{"a": "\uzzzz"}"#, "not a JSON object: invalid escape"),
         ] {
             let error = parse(body).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

@@ -38,6 +38,11 @@ pub(super) enum HttpError {
     QueryNotSupported,
     #[error("the body is not a JSON object: {0}")]
     InvalidJson(String),
+    #[error(
+        "a string has half of a UTF-16 surrogate pair, at line {line} column {column}: send valid Unicode. Cutting a \
+         string inside an emoji can cause this"
+    )]
+    LoneSurrogate { line: usize, column: usize },
     #[error("compressed request bodies are not supported: send the body uncompressed")]
     CompressedBody,
     #[error("the body exceeds the limit of {max} bytes")]
@@ -80,7 +85,7 @@ impl HttpError {
             Self::NotWebSocket => (StatusCode::UPGRADE_REQUIRED, "NOT_WEBSOCKET"),
             Self::MethodNotAllowed => (StatusCode::METHOD_NOT_ALLOWED, "NOT_POST"),
             Self::QueryNotSupported => (StatusCode::BAD_REQUEST, "IN_URL"),
-            Self::InvalidJson(_) => (StatusCode::BAD_REQUEST, "NOT_JSON"),
+            Self::InvalidJson(_) | Self::LoneSurrogate { .. } => (StatusCode::BAD_REQUEST, "NOT_JSON"),
             Self::CompressedBody => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "BODY_ENCODED"),
             Self::BodyTooLarge { .. } => (StatusCode::PAYLOAD_TOO_LARGE, "BODY_TOO_LONG"),
             Self::BodyTimeout | Self::IncompleteBody(_) => (StatusCode::REQUEST_TIMEOUT, "BODY_BROKEN"),
