@@ -13,6 +13,8 @@ use leasehold_connection::args::ConnectionArgs;
 use leasehold_connection::connectivity;
 use leasehold_json::reason_name;
 
+pub use crate::elect::ElectArgs;
+pub use crate::lock::LockArgs;
 pub use crate::redis::REDIS_DATABASE_MAX;
 pub use crate::subcommands::ClientCommand;
 use crate::subcommands::{AccessCommand, ClusterCommand, LimitsCommand, SessionCommand};

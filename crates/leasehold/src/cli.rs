@@ -1,9 +1,11 @@
 //! The CLI definition. `leasehold_commands` defines the subcommands that connect to a cluster.
 
-use clap::{CommandFactory as _, Parser, Subcommand};
+use std::ffi::OsString;
+
+use clap::{Args as _, CommandFactory as _, Parser, Subcommand};
 use leasehold_bench::BenchCommand;
 use leasehold_chaos as chaos;
-use leasehold_commands::{ClientCommand, bundle, demo};
+use leasehold_commands::{ClientCommand, ElectArgs, LockArgs, bundle, demo};
 use leasehold_local_cluster::Verb;
 use leasehold_reaper::{LaunchArgs, ReaperArgs};
 
@@ -82,6 +84,21 @@ const SECTIONS: [(&str, &[&str]); 7] = [
     ("Get help", &["completions", "man"]),
 ];
 
+/// Returns a definition that can parse `line`, but not necessarily print its help.
+///
+/// A command under a lock starts this program three times. Building all subcommands would cost each of those processes
+/// more than its own work, so they get only their own.
+pub(crate) fn command_for(line: &[OsString]) -> clap::Command {
+    let subcommand = match line.get(1).and_then(|word| word.to_str()) {
+        Some("lock") => LockArgs::augment_args(clap::Command::new("lock")),
+        Some("elect") => ElectArgs::augment_args(clap::Command::new("elect")),
+        Some("reaper") => ReaperArgs::augment_args(clap::Command::new("reaper")),
+        Some("launch") => LaunchArgs::augment_args(clap::Command::new("launch")),
+        _ => return command_with_sections(),
+    };
+    clap::Command::new("leasehold").subcommand(subcommand)
+}
+
 /// Returns the CLI definition, with its subcommands grouped by task in the help.
 pub(crate) fn command_with_sections() -> clap::Command {
     let command = Cli::command().mut_subcommand("local-cluster", cluster_script::with_script_usage);
@@ -106,6 +123,22 @@ mod tests {
     #[test]
     fn cli_definition_is_consistent() {
         Cli::command().debug_assert();
+    }
+
+    #[test]
+    fn processes_of_a_lock_build_only_their_own_subcommand() {
+        for name in ["lock", "elect", "reaper", "launch"] {
+            let line = ["leasehold", name, "--tll"].map(OsString::from);
+            let own = command_for(&line);
+            assert_eq!(own.get_subcommands().count(), 1, "{name}");
+            let flags = |root: &clap::Command| {
+                let flags = root.find_subcommand(name).unwrap().get_arguments();
+                flags.map(|flag| flag.get_id().clone()).collect::<Vec<_>>()
+            };
+            assert_eq!(flags(&own), flags(&Cli::command()), "{name}");
+            let error = |root: clap::Command| root.try_get_matches_from(&line).unwrap_err().to_string();
+            assert_eq!(error(own), error(command_with_sections()), "{name}");
+        }
     }
 
     #[test]

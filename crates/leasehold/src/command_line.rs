@@ -7,6 +7,7 @@
 //!
 //! The manual promises this cleaning, and clap alone fails `namespace_variable_is_stripped_of_quotes_and_whitespace`.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 
@@ -18,7 +19,7 @@ use leasehold_command_io::args::parse_duration;
 use leasehold_command_io::exit::{self, Failure};
 use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUFFIX};
 
-use crate::cli::{Cli, CliCommand, command_with_sections};
+use crate::cli::{Cli, CliCommand, command_for, command_with_sections};
 
 /// Variables that hold names. Any text is a valid name, so surrounding quotes or whitespace might be intentional, and
 /// stripping them produces a warning.
@@ -112,31 +113,40 @@ struct CleanedValue {
 
 /// Parses the arguments and the environment of this process.
 pub(crate) fn parse() -> Result<CommandLine, CommandLineError> {
-    let mut line = parse_from(std::env::args_os().collect(), &|name| std::env::var_os(name))?;
-    let variable_names = std::env::vars_os().filter_map(|(name, _)| name.into_string().ok());
-    let typo_warnings = variable_names.filter_map(|name| misspelled_variable_warning(&name));
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let command = command_for(&words);
+    let own_variables = known_variables(&command);
+    let mut line = parse_from(command, words, &|name| std::env::var_os(name))?;
     match &mut line.subcommand {
-        CliCommand::Serve(args) => args.sources.warnings.extend(typo_warnings),
-        _ => line.warnings.extend(typo_warnings),
+        // The process that has started these has already warned.
+        CliCommand::Reaper(_) | CliCommand::Launch(_) => {}
+        CliCommand::Serve(args) => args.sources.warnings.extend(misspelled_variable_warnings(&own_variables)),
+        _ => line.warnings.extend(misspelled_variable_warnings(&own_variables)),
     }
     Ok(line)
 }
 
-/// Returns a warning if `name` is unknown but closely resembles a known variable.
-fn misspelled_variable_warning(name: &str) -> Option<String> {
-    let upper = name.to_uppercase().replace('-', "_");
-    if !upper.starts_with(VARIABLE_PREFIX) || upper.ends_with(VERBATIM_SUFFIX) {
-        return None;
-    }
-    let mut known: BTreeSet<String> =
-        VARIABLES_WITHOUT_FLAG.iter().map(|name| VARIABLE_PREFIX.to_owned() + name).collect();
-    collect_variables(&Cli::command(), &mut known);
-    if known.contains(name) {
-        return None;
-    }
-    let candidates = known.iter().filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
-    let suggestion = candidates.min_by_key(|known| strsim::damerau_levenshtein(known, &upper))?;
-    Some(format!("ignoring unknown variable {name}: did you mean {suggestion}?"))
+/// Returns a warning for each variable that is unknown but closely resembles a known one. Builds the whole CLI
+/// definition only for a variable that is not among `own_variables`.
+fn misspelled_variable_warnings(own_variables: &BTreeSet<String>) -> Vec<String> {
+    let known = LazyCell::new(|| known_variables(&Cli::command()));
+    let warning = |name: String| {
+        let upper = name.to_uppercase().replace('-', "_");
+        let is_candidate = upper.starts_with(VARIABLE_PREFIX) && !upper.ends_with(VERBATIM_SUFFIX);
+        if !is_candidate || own_variables.contains(&name) || known.contains(&name) {
+            return None;
+        }
+        let candidates = known.iter().filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
+        let suggestion = candidates.min_by_key(|known| strsim::damerau_levenshtein(known, &upper))?;
+        Some(format!("ignoring unknown variable {name}: did you mean {suggestion}?"))
+    };
+    std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter_map(warning).collect()
+}
+
+fn known_variables(command: &Command) -> BTreeSet<String> {
+    let mut known = VARIABLES_WITHOUT_FLAG.iter().map(|name| VARIABLE_PREFIX.to_owned() + name).collect();
+    collect_variables(command, &mut known);
+    known
 }
 
 fn collect_variables(command: &Command, known: &mut BTreeSet<String>) {
@@ -195,17 +205,17 @@ fn suggest_full_command(mut error: clap::Error, root: &Command, line: &[OsString
     error
 }
 
-fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, CommandLineError> {
+fn parse_from(command: Command, line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, CommandLineError> {
     let line = without_empty_namespace(line);
     let mut variables = Vec::new();
-    let mut command = apply_env_defaults(command_with_sections(), lookup, &mut variables);
+    let mut command = apply_env_defaults(command, &line, lookup, &mut variables);
     let mut matches = match command.try_get_matches_from_mut(&line) {
         Ok(matches) => matches,
         Err(error) if error.use_stderr() => {
             return Err(CommandLineError::Clap(suggest_full_command(error, &command, &line)));
         }
-        // Parse again without the defaults taken from the environment, so that the help does not show the variables'
-        // values as defaults.
+        // Parse again with the whole definition, which has the help texts. It lacks the defaults taken from the
+        // environment, so the help does not show the variables' values as defaults.
         Err(help) => {
             return Err(CommandLineError::Clap(
                 command_with_sections().try_get_matches_from(line).err().unwrap_or(help),
@@ -224,7 +234,13 @@ fn parse_from(line: Vec<OsString>, lookup: Lookup<'_>) -> Result<CommandLine, Co
 }
 
 /// Sets each flag's default to the value of its environment variable, and collects the variables that are set.
-fn apply_env_defaults(command: Command, lookup: Lookup<'_>, variables: &mut Vec<EnvVariable>) -> Command {
+/// Skips the subcommands that `line` does not name, because validating a variable can read a file.
+fn apply_env_defaults(
+    command: Command,
+    line: &[OsString],
+    lookup: Lookup<'_>,
+    variables: &mut Vec<EnvVariable>,
+) -> Command {
     let command = command.mut_args(|flag| {
         let Some(name) = flag.get_env().and_then(OsStr::to_str).map(str::to_owned) else { return flag };
         let id = flag.get_id().to_string();
@@ -242,7 +258,11 @@ fn apply_env_defaults(command: Command, lookup: Lookup<'_>, variables: &mut Vec<
             None => flag,
         }
     });
-    command.mut_subcommands(|subcommand| apply_env_defaults(subcommand, lookup, variables))
+    command.mut_subcommands(|subcommand| {
+        let is_named =
+            subcommand.get_all_aliases().chain([subcommand.get_name()]).any(|name| line.contains(&name.into()));
+        if is_named { apply_env_defaults(subcommand, line, lookup, variables) } else { subcommand }
+    })
 }
 
 fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) -> Result<Option<CleanedValue>, String> {

@@ -5,13 +5,13 @@ use leasehold_connection::args::ClientArgs;
 use super::*;
 
 pub(crate) fn parse_with_env(line: &str, variables: &[(&str, &str)]) -> Result<CommandLine, String> {
-    let line = std::iter::once("leasehold").chain(line.split(' ')).map(Into::into).collect();
+    let line: Vec<OsString> = std::iter::once("leasehold").chain(line.split(' ')).map(Into::into).collect();
     let lookup = |name: &str| {
         let found = variables.iter().find(|(variable, _)| name == *variable);
         // Isolate the test from the real environment.
         Some(found.map_or("", |(_, text)| *text).into())
     };
-    parse_from(line, &lookup).map_err(|rejection| match rejection {
+    parse_from(command_for(&line), line, &lookup).map_err(|rejection| match rejection {
         CommandLineError::Clap(error) => error.to_string(),
         CommandLineError::Variable(failure) => failure.message,
     })
@@ -66,8 +66,18 @@ fn every_variable_is_parsed_without_the_other_flags() {
     let mut names = BTreeSet::new();
     collect_variables(&Cli::command(), &mut names);
     assert!(names.contains("LEASEHOLD_HOLDERS_STOPPED"), "{names:?}");
-    let variables: Vec<_> = names.iter().map(|name| (name.as_str(), "true")).collect();
-    assert!(parse_with_env("secret", &variables).is_ok());
+    let (root, mut variables) = (Cli::command(), Vec::new());
+    let subcommands = root.get_subcommands().flat_map(|group| group.get_subcommands().chain([group]));
+    let line: Vec<OsString> = subcommands.map(|subcommand| subcommand.get_name().into()).collect();
+    apply_env_defaults(root, &line, &|name| names.contains(name).then(|| "true".into()), &mut variables);
+    assert_eq!(variables.into_iter().map(|variable| variable.name).collect::<BTreeSet<_>>(), names);
+}
+
+#[test]
+fn variables_apply_to_aliases_and_nested_subcommands() {
+    assert_eq!(parse_ls("list", &[("LEASEHOLD_NAMESPACE", "'prod'")]).0.options().namespace, "prod");
+    let error = parse_with_env("access list", &[("LEASEHOLD_DISCOVER", "perhaps")]).unwrap_err();
+    assert!(error.starts_with("LEASEHOLD_DISCOVER: "), "{error}");
 }
 
 #[test]

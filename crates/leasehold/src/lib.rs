@@ -38,7 +38,9 @@ use command_line::{CommandLine, CommandLineError};
 pub fn main() -> ExitCode {
     leasehold_consensus::build_id::set(env!("SOURCE_HASH"), env!("SOURCE_COMMIT"));
     let line = command_line::parse();
-    if !line.as_ref().is_ok_and(|line| is_listing(&line.subcommand)) {
+    // `launch` starts the queue itself, if it has something to report.
+    let is_launch = line.as_ref().is_ok_and(|line| matches!(line.subcommand, CliCommand::Launch(_)));
+    if !is_launch && !line.as_ref().is_ok_and(|line| is_listing(&line.subcommand)) {
         output_queue::start_for_stderr();
     }
     let exit = run_command_line(line);
@@ -83,13 +85,14 @@ const WORKERS_MIN: usize = if cfg!(feature = "failpoints") { 2 } else { 1 };
 /// number.
 const WORKERS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 
-/// Builds a runtime with one worker thread per two cores.
+/// Builds a runtime with one worker thread per two cores, or with the minimum for a subcommand that is only a client.
 ///
 /// Processing a log entry involves a few dozen tasks that wake each other, and waking a task on another thread costs
 /// more than running it, so fewer workers are faster. The log and checkpoints are written by separate threads. The
 /// ratio was measured only on a two-core machine.
-fn build_runtime() -> Result<Runtime, Failure> {
+fn build_runtime(subcommand: &CliCommand) -> Result<Runtime, Failure> {
     let workers = match settings::read_env_var(WORKERS_VARIABLE) {
+        Ok(None) if matches!(subcommand, CliCommand::Client(_)) => WORKERS_MIN,
         Ok(None) => {
             let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
             (cores / 2).max(WORKERS_MIN)
@@ -112,7 +115,7 @@ fn build_runtime() -> Result<Runtime, Failure> {
 
 fn run(subcommand: CliCommand) -> ExitCode {
     // `#[tokio::main]` would panic if the process is out of file descriptors or threads.
-    match build_runtime() {
+    match build_runtime(&subcommand) {
         Ok(runtime) => {
             let is_server = matches!(subcommand, CliCommand::Serve(_) | CliCommand::Dev(_));
             let exit = runtime.block_on(run_async(subcommand));

@@ -11,6 +11,7 @@ use std::process::{Command, ExitCode};
 use std::{env, io};
 
 use leasehold_command_io::exit::Exit;
+use leasehold_command_io::output_queue;
 use leasehold_os as os;
 use rustix::process::{Pid, Signal, getpgrp, getppid};
 use rustix::termios::tcgetpgrp;
@@ -78,6 +79,7 @@ pub fn run(args: &LaunchArgs) -> ExitCode {
     }
     let environment = env::vars_os().filter_map(|variable| rewrite_pid_variable(args.instead_of, variable));
     let Err(error) = exec_command(&args.command, environment, args.without_sigpipe);
+    output_queue::start_for_stderr();
     Exit::Custom(report_exec_failure(program, &error)).into()
 }
 

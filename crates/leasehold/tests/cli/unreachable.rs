@@ -79,6 +79,8 @@ fn misspelled_variable_warns_and_empty_namespace_flag_is_ignored() {
     let cluster = Cluster::start();
     let output = run(cluster.command(["ls"]).env("LEASEHOLD_NAMESPCE", "orders"));
     assert!(output.code == 0 && output.stderr.contains("did you mean LEASEHOLD_NAMESPACE?"), "{output:?}");
+    let output = run(cluster.command(["lock", "a", "--", "true"]).env("LEASEHOLD_NAMESPCE", "orders"));
+    assert_eq!(output.stderr.matches("did you mean LEASEHOLD_NAMESPACE?").count(), 1, "{output:?}");
     // A script passes an empty namespace if its own variable is unset.
     let output =
         run(cluster.command(["acquire", "a", "--try", "--namespace", ""]).env("LEASEHOLD_NAMESPACE", "orders"));
