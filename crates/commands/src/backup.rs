@@ -6,7 +6,7 @@ use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::user_file::{self, Access};
 use leasehold_command_io::{output, private_file};
 use leasehold_connection::args::ConnectionArgs;
-use leasehold_platform::settings::display_path;
+use leasehold_platform::settings::{display_path, read_text};
 
 use super::{BackupReader, diagnose};
 
@@ -53,7 +53,7 @@ pub(super) async fn run(args: BackupArgs, backups: BackupReader) -> Result<Exit,
 /// overwrite the only copy of the principals and limits.
 fn check_replaceable(path: &Path, text: &str, backups: &BackupReader) -> Result<(), Failure> {
     // Reading a pipe or a terminal would block.
-    let old = path.is_file().then(|| std::fs::read_to_string(path).ok()).flatten();
+    let old = path.is_file().then(|| read_text(path).ok()).flatten();
     let Some(cluster) = old.and_then(|old| (backups.find_lost_cluster)(&old, text)) else { return Ok(()) };
     let message = format!(
         "--file: {} is the backup of another cluster, {cluster}, and was not replaced: move it away, or use another file",

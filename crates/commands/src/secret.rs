@@ -1,6 +1,5 @@
 //! `leasehold secret`: generates a cluster secret, or prints its CA certificate.
 
-use std::io::Read as _;
 use std::path::PathBuf;
 
 use leasehold_command_io::exit::{Exit, Failure};
@@ -33,9 +32,8 @@ pub(super) fn run(args: &SecretArgs) -> Result<Exit, Failure> {
     let (name, text) = match file {
         Some(path) => (display_path(path), settings::read_text(path)),
         None => {
-            let mut bytes = Vec::new();
-            let read = std::io::stdin().read_to_end(&mut bytes).map_err(|error| error.to_string());
-            let text = read.and_then(|_| settings::decode_text(&bytes).map_err(|error| error.to_string()));
+            let read = settings::read_limited(std::io::stdin()).map_err(|error| format!("cannot be read: {error}"));
+            let text = read.and_then(|bytes| settings::decode_text(&bytes).map_err(|error| error.to_string()));
             ("standard input".to_owned(), text)
         }
     };

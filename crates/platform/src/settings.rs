@@ -17,7 +17,7 @@ use std::fmt;
 
 pub(crate) use self::credential::CredentialKind;
 pub use self::credential::{contains_credential, display_path};
-pub use self::file::{EncodingError, Secret, decode_text, read_bytes, read_text};
+pub use self::file::{EncodingError, Secret, decode_text, read_bytes, read_limited, read_text};
 pub use self::path::{InvalidPath, check_path};
 
 /// The quotes of a shell.

@@ -1,6 +1,6 @@
 //! The files in a client directory. One that this command did not write, or that was edited since, is never replaced.
 
-use std::fs::{self, DirBuilder};
+use std::fs::{self, DirBuilder, File};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, lchown};
 use std::path::{Path, PathBuf};
@@ -39,7 +39,7 @@ impl ClientDir {
         let path = std::path::absolute(path).map_err(|error| user_file::failure(FLAG, path, &error))?;
         let token_path = path.join(TOKEN_FILE);
         let stored = settings::read_text(&token_path).and_then(|text| AccessToken::parse(&text));
-        let recorded = fs::read_to_string(path.join(CHECKSUM_FILE)).unwrap_or_default();
+        let recorded = settings::read_text(&path.join(CHECKSUM_FILE)).unwrap_or_default();
         let is_predecessor = |stored| is_rotation && recorded.starts_with(&token_record(principal, &stored));
         let has_token = stored.is_ok_and(|stored| stored == *token || is_predecessor(stored));
         if token_path.exists() && !has_token {
@@ -60,9 +60,10 @@ impl ClientDir {
         let mut contents = vec![(TOKEN_FILE, token_line(token))];
         for (name, text) in others {
             let path = self.path.join(name);
-            let is_replaceable = match fs::read(&path) {
+            let is_replaceable = match File::open(&path).and_then(settings::read_limited) {
                 Ok(old) => loses_nothing(&old, text) || self.recorded.contains(&checksum_line(name, &old)),
                 Err(error) if error.kind() == io::ErrorKind::NotFound => true,
+                Err(error) if error.kind() == io::ErrorKind::FileTooLarge => false,
                 Err(error) => return Err(user_file::failure(FLAG, &path, &error)),
             };
             let path = display_path(&path);

@@ -1,7 +1,7 @@
 //! `leasehold cluster init`: forms or restores a cluster from nodes that are all empty.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
 use leasehold_connection::args::ConnectionArgs;
-use leasehold_platform::settings::{decode_text, display_path};
+use leasehold_platform::settings::{decode_text, display_path, read_limited};
 use serde::Serialize;
 
 use super::health::POLL_INTERVAL;
@@ -26,8 +26,6 @@ pub(crate) const HELP: &str = "All nodes must be running and empty. To replace a
 
 /// How long to wait for nodes that are still starting, unless `--timeout` is set.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);
-/// The largest backup that a node accepts.
-const BACKUP_BYTES_MAX: u64 = 16 << 20;
 
 #[derive(Debug, clap::Args)]
 pub struct InitArgs {
@@ -110,12 +108,10 @@ fn read_backup(path: &Path) -> Result<String, Failure> {
     let is_stdin = path == Path::new("-");
     let name = if is_stdin { "standard input".to_owned() } else { display_path(path).to_string() };
     let invalid = |problem: String| Failure::usage(format!("--from: {name}: {problem}"));
-    let mut bytes = Vec::new();
-    let mut read = |source: &mut dyn Read| source.take(BACKUP_BYTES_MAX + 1).read_to_end(&mut bytes);
-    let length = if is_stdin { read(&mut io::stdin()) } else { File::open(path).and_then(|mut file| read(&mut file)) };
-    match length.map_err(|error| invalid(error.to_string()))? as u64 {
-        0 if is_stdin => Err(invalid("empty: with `kubectl exec` or `docker exec`, pass -i".to_owned())),
-        0..=BACKUP_BYTES_MAX => decode_text(&bytes).map_err(|error| invalid(error.to_string())),
-        _ => Err(invalid(format!("not a Leasehold backup: it is larger than {} MiB", BACKUP_BYTES_MAX >> 20))),
+    let bytes = if is_stdin { read_limited(io::stdin()) } else { File::open(path).and_then(read_limited) };
+    let bytes = bytes.map_err(|error| invalid(error.to_string()))?;
+    if is_stdin && bytes.is_empty() {
+        return Err(invalid("empty: with `kubectl exec` or `docker exec`, pass -i".to_owned()));
     }
+    decode_text(&bytes).map_err(|error| invalid(error.to_string()))
 }

@@ -1,10 +1,10 @@
-//! Tests that no error, warning or help text shows a secret or token that was passed in place of a path.
+//! Tests every setting that names a credential file with a wrong value: the credential itself, or an endless file.
 
-use std::fs;
+use std::fs::{self, File};
 
 use leasehold_platform::token::AccessToken;
 
-use crate::support::{RunOutput, leasehold, run};
+use crate::support::{RunOutput, assert_fails, generate_secret_file, leasehold, run};
 
 const TLS_FILE_FLAGS: [&str; 3] = ["tls-cert", "tls-key", "tls-ca"];
 /// Config file snippets for each setting that takes a path.
@@ -97,5 +97,41 @@ fn secret_or_token_passed_as_path_is_never_printed() {
             }
             assert_hidden(&run(&mut check), line);
         }
+    }
+}
+
+#[test]
+fn endless_file_is_rejected_wherever_a_file_is_read() {
+    const ENDLESS: &str = "/dev/zero";
+    const PROBLEM: &str = "larger than 16 MiB: check that this is the right file";
+    let dir = tempfile::tempdir().unwrap();
+    let (_file, secret) = generate_secret_file();
+    fs::write(dir.path().join("PEM"), run(leasehold().args(["secret", "ca", &secret])).stdout).unwrap();
+    let command = |line: &str| {
+        let mut command = leasehold();
+        command.args(line.replace("PATH", ENDLESS).split(' ')).current_dir(&dir).stdin(File::open(ENDLESS).unwrap());
+        command.env("LEASEHOLD_ENDPOINTS", "127.0.0.1:1").env("LEASEHOLD_DATA_DIR", dir.path().join("data"));
+        command
+    };
+    for line in [
+        "ls --token-file PATH",
+        "ls --secret-file PATH",
+        "ls --tls-ca PATH",
+        "ls --tls-ca PEM --tls-cert PATH --tls-key PEM",
+        "ls --tls-ca PEM --tls-cert PEM --tls-key PATH",
+        "access grant a --namespace a --not-for-redis --from-file PATH",
+        "cluster init --from PATH",
+        "cluster init --from -",
+        "secret ca PATH",
+        "secret ca",
+        "serve --check --config PATH",
+        "serve --check --console-password-file PATH",
+    ] {
+        assert_fails(run(&mut command(line)), 64, PROBLEM);
+    }
+    assert_fails(run(command("ls").env("LEASEHOLD_TOKEN_FILE", ENDLESS)), 64, PROBLEM);
+    for snippet in PATH_CONFIG_SNIPPETS.iter().filter(|snippet| !snippet.starts_with("data-dir")) {
+        fs::write(dir.path().join("node.toml"), snippet.replace("PATH", ENDLESS)).unwrap();
+        assert_fails(run(&mut command("serve --check --config node.toml")), 64, PROBLEM);
     }
 }

@@ -44,6 +44,11 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
     ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/request_throttle.rs", "OPEN_CALLS_MAX"),
     ("Size of a gRPC request, uncompressed", CALL_LIMITS_PATH, "REQUEST_BYTES_MAX"),
     ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
+    (
+        "Size of a token, password, secret, certificate, key, config, counters or backup file, also in the clients",
+        "crates/platform/src/settings/file.rs",
+        "FILE_BYTES_MAX",
+    ),
     ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
     (
         "Concurrent commands of a Redis pipeline; more wait",

@@ -1,6 +1,8 @@
 //! Reads hand-written files, regardless of the editor that saved them.
 
 use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
 use std::path::Path;
 
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
@@ -8,6 +10,9 @@ use rand::RngCore as _;
 
 use super::{find_confusable_char, path, unquote};
 use crate::random;
+
+/// The largest file that a user can name. It is the size of the largest backup, and far above that of any CA bundle.
+const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// An error for a file that is not valid UTF-8 or UTF-16.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,9 +46,20 @@ pub fn decode_text(bytes: &[u8]) -> Result<String, EncodingError> {
     }
 }
 
+/// Reads a user-specified file, pipe or device to its end. Fails as soon as it has read more than `FILE_BYTES_MAX`,
+/// because a wrong path may name a database or `/dev/zero`. Only a regular file would reveal its size in advance.
+pub fn read_limited(source: impl Read) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    if source.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)? > FILE_BYTES_MAX {
+        let problem = format!("it is larger than {} MiB: check that this is the right file", FILE_BYTES_MAX >> 20);
+        return Err(io::Error::new(io::ErrorKind::FileTooLarge, problem));
+    }
+    Ok(bytes)
+}
+
 /// Reads a user-specified file. The error message does not start with the path; the caller adds it.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>, String> {
-    std::fs::read(path).map_err(|error| path::describe_read_error(path, &error))
+    File::open(path).and_then(read_limited).map_err(|error| path::describe_read_error(path, &error))
 }
 
 /// Reads a file, decodes it with [`decode_text`], and converts CR-only line endings to LF. The error message does not
@@ -154,6 +170,14 @@ mod tests {
             assert_eq!(decode_text(&bytes).as_deref(), Ok(text), "{bytes:?}");
         }
         assert_eq!(decode_text(b""), Ok(String::new()));
+    }
+
+    #[test]
+    fn reading_stops_one_byte_after_the_limit() {
+        assert_eq!(read_limited(io::repeat(b'a').take(FILE_BYTES_MAX as u64)).unwrap().len(), FILE_BYTES_MAX);
+        let mut source = io::repeat(b'a').take(FILE_BYTES_MAX as u64 + 10);
+        assert_eq!(read_limited(&mut source).unwrap_err().kind(), io::ErrorKind::FileTooLarge);
+        assert_eq!(source.limit(), 9);
     }
 
     #[test]
