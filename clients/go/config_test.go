@@ -36,6 +36,8 @@ func TestInvalidConfigReturnsDescriptiveError(t *testing.T) {
 		"TokenFile (LEASEHOLD_TOKEN_FILE): open ":            {TokenFile: file + "-not"},
 		"TLSCA (LEASEHOLD_TLS_CA): open ":                    {TLSCA: file + "-not"},
 		"TLSCA (LEASEHOLD_TLS_CA): " + file + " contains no": {TLSCA: file},
+		"TOKEN_FILE): /dev/zero is larger than 16 MiB":       {TokenFile: "/dev/zero"},
+		"TLS_CA): /dev/zero is larger than 16 MiB":           {TLSCA: "/dev/zero"},
 		"TTL 1ns is less than 100ms":                         {TTL: 1},
 	} {
 		wantMessage(t, errorOf(New(config).Acquire(testContext(t), "orders")), want)

@@ -23,17 +23,21 @@ def skip_loudly(reason):
     raise unittest.SkipTest(reason)
 
 
+def binary() -> str:
+    named = os.environ.get("LEASEHOLD_BIN")
+    if not named and not DEFAULT_BINARY.exists():
+        skip_loudly("the Python client is not tested against a real node: run `cargo build`, or set LEASEHOLD_BIN")
+    return named or str(DEFAULT_BINARY)
+
+
 @functools.cache
 def address():
     """Starts the node on first use, and returns its HTTP address."""
-    binary = os.environ.get("LEASEHOLD_BIN")
-    if not binary and not DEFAULT_BINARY.exists():
-        skip_loudly("the Python client is not tested against a real node: run `cargo build`, or set LEASEHOLD_BIN")
     directory = Path(tempfile.mkdtemp(prefix="leasehold"))
     atexit.register(shutil.rmtree, directory)
     log = directory / "log"
     listeners = [f"--{option}=127.0.0.1:0" for option in ("listen", "peer-listen", "http-listen")]
-    command = [binary or DEFAULT_BINARY, "serve", "--data-dir", directory / "data", *listeners]
+    command = [binary(), "serve", "--data-dir", directory / "data", *listeners]
     environment = {name: value for name, value in os.environ.items() if not name.startswith("LEASEHOLD_")}
     with log.open("w") as output:
         node = subprocess.Popen(command, stderr=output, env=environment)

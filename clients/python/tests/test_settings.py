@@ -1,6 +1,7 @@
 """Parsing and validation of addresses, access tokens and lock options."""
 
 import os
+import subprocess
 import tempfile
 import unittest
 from datetime import timedelta
@@ -45,6 +46,21 @@ class SettingsTest(unittest.TestCase):
             for text in "", "\r\n", "\u00e4":
                 Path(directory, "ca").write_text(text, encoding="utf-16")
                 self.assertRaisesRegex(ValueError, "cannot load a CA certificate", Locks, "a", tls_ca=f"{directory}/ca")
+
+    def test_endless_file_is_rejected(self):
+        problem = "/dev/zero is larger than 16 MiB"
+        self.assertRaisesRegex(ValueError, problem, load_nodes, "a", "/dev/zero", "")
+        with mock.patch.dict(os.environ, LEASEHOLD_TOKEN_FILE="/dev/zero"):
+            self.assertRaisesRegex(ValueError, problem, load_token, None)
+
+    def test_ca_is_read_from_a_pipe(self):
+        def load_from(*command):
+            with subprocess.Popen(command, stdout=subprocess.PIPE) as source:
+                return load_nodes("a", f"/dev/fd/{source.stdout.fileno()}", "")
+
+        [node] = load_from("sh", "-c", '"$0" secret | "$0" secret ca', dev_node.binary())
+        self.assertEqual(len(node.tls.get_ca_certs()), 1)
+        self.assertRaisesRegex(ValueError, "contains no certificate", load_from, "true")
 
     def test_token_is_never_sent_unencrypted_to_a_remote_host(self):
         self.assertEqual(len(parse_addresses("127.0.0.1:1,localhost:1,[::1]:1,https://a:1", token="secret")), 4)

@@ -5,6 +5,7 @@ import { createServer } from "node:https";
 import type { AddressInfo } from "node:net";
 import { test } from "node:test";
 
+import { createReader } from "../src/connection/sources.js";
 import { Locks } from "../src/index.js";
 import { type LocksOptions, resolveSettings } from "../src/settings.js";
 
@@ -51,4 +52,9 @@ test("the ca and token options apply to the upgrade and to plain requests", asyn
   const locks = new Locks({ nodes: `127.0.0.1:${(server.address() as AddressInfo).port}`, ca: `${pem}`, token: "t" });
   await assert.rejects(locks.acquire("orders"), { reason: "ACCESS_DENIED" });
   for (const call of ["connect", "hold"]) assert(requests.includes(`/v1/${call} Bearer t`), requests.join());
+});
+
+test("an endless token or CA file is rejected", async () => {
+  const readFile = await createReader({ file: "/dev/zero", variable: "LEASEHOLD_TLS_CA" });
+  assert.throws(readFile, /cannot read LEASEHOLD_TLS_CA: \/dev\/zero is larger than 16 MiB/);
 });

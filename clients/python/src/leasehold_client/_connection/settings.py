@@ -5,10 +5,12 @@ from __future__ import annotations
 import ipaddress
 import os
 import ssl
-from pathlib import Path
 from typing import Iterable, List, Optional, Sequence, Union
 
 from .addresses import DEFAULT_PORT, Node, parse_nodes
+
+# Limits a token or CA file, because a wrong path may name a database or /dev/zero.
+_FILE_BYTES_MAX = 16 << 20
 
 
 class TokenFileError(ValueError):
@@ -30,7 +32,7 @@ def load_token(explicit: Optional[str]) -> str:
         # `leasehold lock` uses the same variable to pass a fencing token to its command.
         return token if token.startswith("lht_") else ""
     try:
-        token = _unquote(Path(path).read_text("utf-8-sig", errors="replace"))
+        token = _unquote(_read_file(path).decode("utf-8-sig", errors="replace"))
         if "\0" in token:  # As in UTF-16.
             raise ValueError(f"{path} is not UTF-8 text: save it as UTF-8")
         check_token(token, [])
@@ -69,9 +71,21 @@ def _unquote(text: str) -> str:
     return text.strip().strip("\"'").strip()
 
 
+def _read_file(path: str) -> bytes:
+    with open(path, "rb") as file:
+        content = file.read(_FILE_BYTES_MAX + 1)
+    if len(content) > _FILE_BYTES_MAX:
+        raise ValueError(f"{path} is larger than {_FILE_BYTES_MAX >> 20} MiB: check that this is the right file")
+    return content
+
+
 def _load_ca(path: str) -> ssl.SSLContext:
     try:
-        return ssl.create_default_context(cafile=path)
+        pem = _read_file(path).decode("ascii", errors="ignore")
+        if not pem:  # An empty `cadata` would trust the system's CAs.
+            raise OSError("it contains no certificate")
+        # OpenSSL accepts more kinds of PEM blocks from a file than from a string, but a pipe can be read only once.
+        return ssl.create_default_context(cafile=path) if os.path.isfile(path) else ssl.create_default_context(cadata=pem)
     except OSError as error:  # Includes ssl.SSLError.
         raise ValueError(f"cannot load a CA certificate from {path}, which must be PEM in plain UTF-8: {error}") from error
 

@@ -3,7 +3,6 @@ package leasehold.client.internal.connection;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.IOException;
-import java.nio.file.Files;
 import java.nio.file.Path;
 
 /** An access token. A token file is reloaded after a rejection, and on every use until it has yielded a valid token. */
@@ -77,7 +76,7 @@ public final class AccessToken {
         // Do not leak a token that was mistakenly passed as the path.
         var name = "the token file" + (file.toString().contains("lht_") ? "" : " " + file);
         try {
-            var text = new String(Files.readAllBytes(file), UTF_8)
+            var text = new String(CredentialFile.read(file), UTF_8)
                     .replaceAll("^[\\ufeff\\s\\h\"']+|[\\s\\h\"']+$", "")
                     .strip();
             if (text.isEmpty()) {
@@ -90,6 +89,8 @@ public final class AccessToken {
                 secret = text;
                 error = "";
             }
+        } catch (CredentialFile.TooLargeException tooLarge) {
+            error = name + " " + tooLarge.getMessage();
         } catch (IOException unreadable) {
             error = "cannot read " + name + " (" + unreadable.getClass().getSimpleName() + ")";
         }

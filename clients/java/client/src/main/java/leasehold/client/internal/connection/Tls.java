@@ -6,7 +6,6 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.net.Socket;
-import java.nio.file.Files;
 import java.nio.file.Path;
 import java.security.GeneralSecurityException;
 import java.security.KeyStore;
@@ -37,7 +36,8 @@ public final class Tls {
         try {
             // CertificateFactory reads both PEM and DER, but skips a PEM block that follows a byte order mark.
             // Concatenated files have one before each block. ISO 8859-1 preserves all other bytes.
-            var content = Files.readString(caFile, ISO_8859_1).replace(BYTE_ORDER_MARK + "-----", "-----");
+            var content =
+                    new String(CredentialFile.read(caFile), ISO_8859_1).replace(BYTE_ORDER_MARK + "-----", "-----");
             var bytes = new ByteArrayInputStream(content.getBytes(ISO_8859_1));
             var store = KeyStore.getInstance(KeyStore.getDefaultType());
             store.load(null, null);
@@ -53,6 +53,8 @@ public final class Tls {
             var context = SSLContext.getInstance("TLS");
             context.init(null, trust.getTrustManagers(), null);
             return context.getSocketFactory();
+        } catch (CredentialFile.TooLargeException tooLarge) {
+            throw new IllegalArgumentException(caFile + " " + tooLarge.getMessage(), tooLarge);
         } catch (IOException | GeneralSecurityException error) {
             throw new IllegalArgumentException(
                     "cannot read the certificate in " + caFile + ", which must be DER, or PEM in UTF-8: " + error,

@@ -68,6 +68,15 @@ class TlsTest {
     }
 
     @Test
+    void endlessFileIsRejected() {
+        var endless = Path.of("/dev/zero");
+        var problem = "/dev/zero is larger than 16 MiB: check that this is the right file";
+        var rejection = assertThrows(IllegalArgumentException.class, () -> Tls.socketFactoryTrusting(endless));
+        assertEquals(problem, rejection.getMessage());
+        assertEquals("the token file " + problem, AccessToken.fromFile(endless).error());
+    }
+
+    @Test
     void tokenWrittenAfterStartupIsNotSentInPlaintext() throws Exception {
         var file = Files.writeString(directory.resolve("token"), "");
         var nodes = NodeAddress.parseList("remote", null);
