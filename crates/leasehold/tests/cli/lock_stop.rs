@@ -8,8 +8,8 @@ use crate::lock_terminal::open_terminal;
 use crate::support::processes::child_pids;
 use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, path_with_binary};
 
-/// A job that counts its stop signals, and cleans up until it receives SIGHUP.
-const JOB: &str = "count=0; trap 'count=$((count + 1)); echo signaled' TERM INT; trap 'is_done=1' HUP; echo ready $$; \
+/// A job that counts its signals, and cleans up until it receives SIGHUP.
+const JOB: &str = "count=0; trap 'count=$((count + 1)); echo signaled' TERM INT USR1 WINCH; trap 'is_done=1' HUP; echo ready $$; \
                    while [ -z \"$is_done\" ]; do sleep 0.02; done; echo finished after $count";
 /// Runs the job as the child of a shell, which SIGTERM ends at once.
 const BEHIND_SHELL: &str = r#"sh -c 'cd . && sh -c "$JOB"; exit $?'"#;
@@ -48,7 +48,7 @@ impl Job {
         self.wrapper.signal(Signal::CONT);
     }
 
-    /// Lets the job finish, and returns its number of stop signals and the wrapper's exit code. SIGHUP is forwarded
+    /// Lets the job finish, and returns its number of signals and the wrapper's exit code. SIGHUP is forwarded
     /// only after the earlier signals.
     fn finish(mut self) -> (u32, i32) {
         assert_eq!(self.cluster.holder_count("a"), 1, "the lock must outlast the job");
@@ -109,7 +109,8 @@ fn further_sigterm_is_forwarded_and_does_not_kill() {
 #[test]
 #[cfg_attr(feature = "posix-fallbacks", ignore = "needs a witness")]
 fn signal_to_every_process_is_not_forwarded() {
-    for (flags, signal) in [("", Signal::TERM), ("--signal-group", Signal::TERM), ("", Signal::INT)] {
+    let signals = [Signal::TERM, Signal::INT, Signal::USR1, Signal::WINCH].map(|signal| ("", signal));
+    for (flags, signal) in signals.into_iter().chain([("--signal-group", Signal::TERM)]) {
         let mut job = Job::start(&format!(r#"lock a {flags} -- sh -c "$JOB""#));
         job.broadcast(signal);
         assert_eq!(job.finish(), (1, 0), "{flags} {signal:?}");

@@ -1,4 +1,4 @@
-//! Decides whether to forward a stop signal, by matching it with the signals of the [witness](crate::witness). This
+//! Decides whether to forward a signal, by matching it with the signals of the [witness](crate::witness). This
 //! module reads no clock and sends no signal.
 
 use std::time::Duration;
@@ -21,6 +21,13 @@ pub(crate) enum Decision {
     Forward(StopRequest),
     /// The signal was sent to every process.
     Broadcast(StopRequest),
+}
+
+impl Decision {
+    pub(crate) fn request(self) -> StopRequest {
+        let (Self::Forward(request) | Self::Broadcast(request)) = self;
+        request
+    }
 }
 
 #[derive(Debug, Default)]

@@ -18,6 +18,7 @@ const TERM: Signal = Signal::TERM;
 const INT: Signal = Signal::INT;
 const HUP: Signal = Signal::HUP;
 const QUIT: Signal = Signal::QUIT;
+const USR1: Signal = Signal::USR1;
 const CONT: Signal = Signal::CONT;
 
 /// What happens at one point of a scenario.
@@ -114,6 +115,7 @@ fn run(children: &[&'static str], steps: &[Timed<Step>]) -> Vec<Timed<Action<&'s
 /// A name, the command's descendants, the steps and the expected actions.
 type Case = (&'static str, &'static [&'static str], &'static [Timed<Step>], &'static [Timed<Action<&'static str>>]);
 
+const GETS_USR1: Step = Step::Other(Event::Instruction(Instruction::Signal(USR1)));
 const STOPPING: Action<&str> = Action::Notice(Notice::Stopping);
 const LEFTOVERS: Action<&str> = Action::Notice(Notice::Leftovers);
 const SURVIVORS: Action<&str> = Action::Notice(Notice::Survivors);
@@ -175,8 +177,13 @@ const CASES: &[Case] = {
             &[(0, Action::Report(Report::Stopped(Signal::TSTP))), (1_000, SignalGroup(CONT)),
               (1_250, SignalCommand(TERM)), (1_250, SignalGroup(CONT))]),
         ("the pid of a reaped command is not signaled", &["job"],
-            &[(0, Key(INT)), (1_000, Other(Event::Instruction(Instruction::Signal(Signal::USR1)))), (1_000, Gets(HUP))],
+            &[(0, Key(INT)), (1_000, GETS_USR1), (1_000, Gets(HUP))],
             &[(200, To("job", CONT)), (1_250, To("job", HUP)), (2_200, STOPPING)]),
+        ("SIGUSR1 to the wrapper", &["child"], &[(0, GETS_USR1)], &[(250, SignalGroup(USR1))]),
+        ("systemctl kill with SIGUSR1", &["child", "snap"], &[(0, GETS_USR1), (50, Witness(USR1)), (1_000, GETS_USR1)],
+            &[(50, To("snap", USR1)), (1_250, SignalGroup(USR1))]),
+        ("a fatal SIGUSR1 is no stop", &["helper"], &[(0, GETS_USR1), (300, Ends(Some(USR1))), (550, Exits("helper"))],
+            &[(250, SignalGroup(USR1)), (500, LEFTOVERS), (500, TerminateAll)]),
         ("the lease expires", &[], &[(0, RenewalsFail), (5_800, Ends(None))],
             &[(5_000, Action::Report(Report::LeaseExpiring)), (5_000, TerminateAll), (5_750, KillAll)]),
         ("the lease expires during a stop", &["job"], &[(0, RenewalsFail), (0, Key(INT)), (5_800, Exits("job"))],
