@@ -99,8 +99,11 @@ impl ClientInner {
     }
 
     /// A renewal with the old TTL may still be in flight. It does no harm, because it cannot shorten the lease.
+    ///
+    /// Like any renewal, this is retried for as long as the lease lasts. Giving up sooner would waste a grant, whose
+    /// minimum hold then excludes the other clients too.
     pub(crate) async fn raise_ttl(&self, lease: &HeldLease, ttl: Duration) -> Result<(), Error> {
-        match self.renew(&lease.id, ceil_millis(ttl), self.call_deadline()).await? {
+        match self.renew(&lease.id, ceil_millis(ttl), lease.deadline()).await? {
             RenewalOutcome::Alive { deadline, .. } => lease.raise_ttl(ttl, deadline),
             RenewalOutcome::Ended(reason) => lease.mark_ended(reason),
         }

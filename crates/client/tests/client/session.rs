@@ -381,3 +381,19 @@ async fn acquire_of_empty_lock_set_is_rejected_locally() {
     let no_locks: [&str; 0] = [];
     assert!(matches!(client.locks(no_locks).acquire().await, Err(Error::Options { field: "locks", .. })));
 }
+
+#[tokio::test]
+async fn raising_the_ttl_is_retried_beyond_the_call_timeout() {
+    let mut cluster = FakeCluster::start(1).await;
+    let client = Client::connect(ClientOptions { call_timeout: SECOND, ..cluster.options() }).await.unwrap();
+    let acquiring = tokio::spawn(client.locks(["a"]).acquire());
+    cluster.next_acquire().await.1.reply_granted(1, 30_000, false).await;
+    let guard = acquiring.await.unwrap().unwrap();
+    let raising = tokio::spawn(async move { guard.raise_ttl(3_600 * SECOND).await });
+    // The client waits for this response for at least the call timeout.
+    let _unanswered = cluster.next_renew().await;
+    let (retry, call) = cluster.next_renew().await;
+    assert_eq!(retry.leases[0].ttl_ms, 3_600_000);
+    call.reply_renewed(3_600_000).await;
+    raising.await.unwrap().unwrap();
+}
