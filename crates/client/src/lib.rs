@@ -94,7 +94,7 @@ pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
 pub use api::election::{Election, Leader, Leadership};
 pub use api::guard::{Guard, TryAcquire};
 pub use api::history::history;
-pub use api::init::{RestoreRequest, init_cluster};
+pub use api::init::{RestoreRequest, init_cluster, is_misconfigured};
 pub use api::lock_set_builder::LockSetBuilder;
 pub use api::multi_guard::MultiGuard;
 pub use api::observe::Observe;

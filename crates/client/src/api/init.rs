@@ -6,6 +6,7 @@ use leasehold_proto::v1::init_request::Kind;
 use leasehold_proto::v1::{InitRequest, InitResponse};
 
 use crate::api::cluster::{CallKind, ClusterClient, call_cluster_service};
+use crate::connection::error_messages::is_permanent_error;
 use crate::error::Error;
 use crate::options::ClientOptions;
 
@@ -33,6 +34,16 @@ pub async fn init_cluster(options: &ClientOptions, restore: Option<&RestoreReque
     };
     // As for a read, a rejection holds for all attempts: had an earlier one formed the cluster, a retry would succeed.
     call_cluster_service(options, CallKind::Init, call).await
+}
+
+/// Returns whether every endpoint has responded in a way that no retry changes, for example by requiring TLS. Only for
+/// `leasehold cluster init`.
+#[doc(hidden)]
+#[must_use]
+pub fn is_misconfigured(options: &ClientOptions, error: &Error) -> bool {
+    let Error::Unavailable { message } = error else { return false };
+    // The message lists each endpoint with its problem.
+    options.endpoints.iter().all(|address| message.split(&format!("{address}: ")).skip(1).any(is_permanent_error))
 }
 
 fn to_messages(restore: Option<&RestoreRequest>) -> Vec<InitRequest> {

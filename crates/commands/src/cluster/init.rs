@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_client::clock::Clock;
-use leasehold_client::{InitResponse, RestoreRequest, init_cluster};
+use leasehold_client::{InitResponse, RestoreRequest, init_cluster, is_misconfigured};
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
@@ -92,8 +92,12 @@ async fn send_until_available(
     let (start, wait) = (clock.now(), connection.explicit_timeout().unwrap_or(WAIT_DEFAULT));
     let mut is_first_failure = true;
     loop {
-        match diagnose(&options, init_cluster(&options, restore).await).await {
-            Err(Failure { exit: Exit::Unavailable, message, .. }) if clock.now().since(start) < wait => {
+        let result = init_cluster(&options, restore).await;
+        let is_permanent = result.as_ref().is_err_and(|error| is_misconfigured(&options, error));
+        match diagnose(&options, result).await {
+            Err(Failure { exit: Exit::Unavailable, message, .. })
+                if !is_permanent && clock.now().since(start) < wait =>
+            {
                 if std::mem::take(&mut is_first_failure) {
                     output::print_notice(&format!("leasehold: retrying: {message}"));
                 }

@@ -65,6 +65,9 @@ fn restore_needs_the_secret_and_revives_only_the_named_admins() {
     let backup = save_backup(&lost);
     let ca = save(&lost, "ca.pem", &run(leasehold().args(["secret", "ca", &secret])).stdout);
     let mut cluster = Cluster::start_empty(2, &["--secret-file", &secret]);
+    let plaintext = cluster.run(["cluster", "init"]);
+    assert!(!plaintext.stderr.contains("retrying"), "{plaintext:?}");
+    assert_fails(plaintext, 69, "requires TLS: specify the cluster's secret");
     let anonymous = cluster.run(["cluster", "init", "--tls-ca", &ca]);
     let with_token = cluster.run(["cluster", "init", "--tls-ca", &ca, "--token-file", &tokens[0]]);
     for denied in [anonymous, with_token] {
