@@ -156,10 +156,27 @@ pub(super) fn parse_address(field: &str, address: &str) -> Result<String, Config
         ConfigError::new(field, format!("{address:?} is not of the form {form}"))
     };
     let (host, port) = address.rsplit_once(':').ok_or_else(problem)?;
+    let zone = host.strip_suffix(']').and_then(|ip| Some(ip.split_once('%')?.1));
+    if let Some(zone) = zone.filter(|zone| zone.parse::<u32>().is_err()) {
+        let problem = format!("{address:?} has the zone {zone:?}: use the interface's number, which `ip link` shows");
+        return Err(ConfigError::new(field, problem));
+    }
     let is_valid_host = match host.strip_prefix('[') {
-        // An IPv6 address may have a scope, such as %2.
+        // An IPv6 address may have a zone, such as %2.
         Some(_) => address.parse::<SocketAddrV6>().is_ok(),
         None => !host.is_empty() && !host.contains(|c: char| c.is_whitespace() || "/:@[]".contains(c)),
     };
     if is_valid_host && port.parse::<u16>().is_ok() { Ok(address.to_owned()) } else { Err(problem()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zone_must_be_a_number() {
+        assert_eq!(parse_address("listen", "[fe80::1%1]:7400").unwrap(), "[fe80::1%1]:7400");
+        let error = parse_address("listen", "[fe80::1%lo]:7400").unwrap_err().to_string();
+        assert!(error.contains("use the interface's number"), "{error}");
+    }
 }
