@@ -226,6 +226,9 @@ impl ClientOptions {
         if self.endpoints.len() > ENDPOINTS_MAX {
             return reject("endpoints", format!("{} given, but the limit is {ENDPOINTS_MAX}", self.endpoints.len()));
         }
+        if let Some(reason) = self.dialer.unusable_reason() {
+            return reject("dialer", reason.to_owned());
+        }
         for endpoint in &self.endpoints {
             if !is_host_and_port(endpoint) {
                 return reject("endpoints", describe_invalid_endpoint(endpoint));

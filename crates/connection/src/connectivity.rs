@@ -119,6 +119,7 @@ fn to_failure(endpoints: &[String], error: Error) -> Failure {
         Error::Options { field: "endpoints", problem } => {
             Failure::usage(format!("{}: {problem}", if from_env { ENDPOINTS_VARIABLE } else { "--endpoints" }))
         }
+        Error::Options { field: "dialer", problem } => Failure::usage(problem),
         Error::Unavailable { message } if from_env => {
             Failure::unavailable(format!("{message} (from {ENDPOINTS_VARIABLE})"))
         }

@@ -324,6 +324,10 @@ pub trait Dial: Send + Sync + 'static {
     fn certificate_expires_in(&self) -> Option<Duration> {
         None
     }
+    /// Returns why every connection would fail, if that is known in advance.
+    fn unusable_reason(&self) -> Option<&str> {
+        None
+    }
     /// Returns whether a client's traffic is protected from eavesdropping.
     fn is_encrypted(&self) -> bool {
         false

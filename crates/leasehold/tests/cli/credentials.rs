@@ -4,7 +4,7 @@ use std::fs::{self, File};
 
 use leasehold_platform::token::AccessToken;
 
-use crate::support::{RunOutput, assert_fails, generate_secret_file, leasehold, run};
+use crate::support::{RunOutput, assert_fails, free_address, generate_secret_file, leasehold, run};
 
 const TLS_FILE_FLAGS: [&str; 3] = ["tls-cert", "tls-key", "tls-ca"];
 /// Config file snippets for each setting that takes a path.
@@ -110,7 +110,7 @@ fn endless_file_is_rejected_wherever_a_file_is_read() {
     let command = |line: &str| {
         let mut command = leasehold();
         command.args(line.replace("PATH", ENDLESS).split(' ')).current_dir(&dir).stdin(File::open(ENDLESS).unwrap());
-        command.env("LEASEHOLD_ENDPOINTS", "127.0.0.1:1").env("LEASEHOLD_DATA_DIR", dir.path().join("data"));
+        command.env("LEASEHOLD_ENDPOINTS", free_address()).env("LEASEHOLD_DATA_DIR", dir.path().join("data"));
         command
     };
     for line in [

@@ -33,6 +33,12 @@ impl Dialer {
         Self { transport: Arc::new(FailingDial(reason)), ..self }
     }
 
+    /// Returns the message of an [unusable](Self::unusable) dialer.
+    #[must_use]
+    pub fn unusable_reason(&self) -> Option<&str> {
+        self.transport.unusable_reason()
+    }
+
     /// Returns the dialer that a node uses for its peers. If plaintext is allowed, it falls back to plaintext for peers
     /// that do not use TLS yet.
     #[must_use]
@@ -87,6 +93,10 @@ impl Dial for ClientTlsDial {
 struct FailingDial(String);
 
 impl Dial for FailingDial {
+    fn unusable_reason(&self) -> Option<&str> {
+        Some(&self.0)
+    }
+
     fn dial(&self, _: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
         let error = io::Error::new(ErrorKind::InvalidInput, self.0.clone());
         async move { Err(error) }.boxed()
