@@ -10,6 +10,7 @@
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
+use std::path::Path;
 
 use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
@@ -293,7 +294,9 @@ fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) ->
             }
         }
     };
-    if let Some(value) = &cleaned {
+    // A pipe can be read only once, which clap does when it uses the default.
+    let is_pipe = |path: &Path| PATH_VARIABLES.contains(&name) && path.exists() && !path.is_file();
+    if let Some(value) = cleaned.as_ref().filter(|value| !is_pipe(value.text.as_ref())) {
         let mut argument = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
         argument.push(&value.text);
         // clap does not validate defaults, so first parse the value with a command that has only this flag.

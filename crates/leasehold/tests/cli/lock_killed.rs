@@ -77,6 +77,7 @@ fn reaper_releases_lock_with_secret_or_token_of_wrapper() {
         format!("LEASEHOLD_SECRET_FILE=$(cat secret) {LOCK_COMMAND}"),
         format!("LEASEHOLD_TLS_CA=ca LEASEHOLD_TOKEN_FILE=token {LOCK_COMMAND}"),
         format!("{LOCK_COMMAND} --tls-ca <(cat bundle) --token-file /dev/stdin < <(cat token)"),
+        format!("LEASEHOLD_TOKEN_FILE=/dev/stdin {LOCK_COMMAND} --tls-ca bundle < <(cat token)"),
         format!("mkfifo fifo; cat token >fifo & {LOCK_COMMAND} --tls-ca ca --token-file fifo"),
     ] {
         assert_released_after_kill(&cluster, directory.path(), &script, || {}, is_free);
