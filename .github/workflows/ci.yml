@@ -26,7 +26,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The interfaces are compared with those of the last release.
@@ -37,7 +37,7 @@ jobs:
         run: sudo apt-get update -qq && sudo apt-get install -qq -y mariadb-server-core mariadb-client
       - run: cp -a . "$CHECKOUT"
       # The key changes with the dependencies. The workspace's own crates are always built again.
-      - uses: actions/cache@v4
+      - uses: actions/cache@v6
         with:
           key: ${{ matrix.part }}-${{ env.RUSTUP_TOOLCHAIN }}-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}
           path: |

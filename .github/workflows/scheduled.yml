@@ -24,7 +24,7 @@ jobs:
       cache-key: ${{ steps.plan.outputs.cache-key }}
       tiers: ${{ steps.plan.outputs.tiers }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - id: plan
@@ -34,7 +34,7 @@ jobs:
           echo "tiers=$tiers" >>"$GITHUB_OUTPUT"
           echo "cache-key=scheduled-$RUSTUP_TOOLCHAIN-${{ hashFiles('Cargo.lock', 'Cargo.toml') }}" >>"$GITHUB_OUTPUT"
       - id: cache
-        uses: actions/cache@v4
+        uses: actions/cache@v6
         with:
           key: ${{ steps.plan.outputs.cache-key }}
           path: ${{ env.CACHED_PATHS }}
@@ -52,13 +52,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # The test upgrades from the last release.
           fetch-depth: 0
       - uses: ./.github/actions/tools
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           key: ${{ needs.prepare.outputs.cache-key }}
           path: ${{ env.CACHED_PATHS }}
@@ -79,17 +79,17 @@ jobs:
     # A shared runner can miss the time limits of this tier. Its job then fails, but the workflow does not.
     continue-on-error: ${{ matrix.tier == 'persistent-faults' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
           # Some tiers build the last release.
           fetch-depth: 0
       - uses: ./.github/actions/tools
-      - uses: actions/setup-java@v4
+      - uses: actions/setup-java@v6
         with:
           distribution: temurin
           java-version: ${{ matrix.jdk }}
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           key: ${{ needs.prepare.outputs.cache-key }}
           path: ${{ env.CACHED_PATHS }}
@@ -100,7 +100,7 @@ jobs:
       - if: failure()
         run: sudo chown -R "$USER" .
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.tier }}-${{ matrix.jdk }}
           path: |
