@@ -1,6 +1,4 @@
-// The module path has no host, so imports work wherever the repository is hosted. Users name the host in a replace directive; see
-// README.md. To support a plain `go get HOST/PATH/clients/go`, set that path here and in the imports of fake.go and example_test.go
-// before tagging a release. Existing replace directives keep working.
+// deploy/release/set-repository sets the module path, here and in every import.
 module leasehold
 
 go 1.21

@@ -24,6 +24,9 @@ import (
 
 const testTimeout = 30 * time.Second
 
+// modulePath depends on where the repository is hosted.
+var modulePath = reflect.TypeOf((*Locks)(nil)).Elem().PkgPath()
+
 func TestMain(m *testing.M) {
 	status := m.Run()
 	if leaked := leakedGoroutines(); status == 0 && leaked != "" {
@@ -35,7 +38,7 @@ func TestMain(m *testing.M) {
 
 // leakedGoroutines waits for all goroutines in this package and net/http to exit. On timeout, it returns the remaining stacks.
 func leakedGoroutines() string {
-	patterns := []string{"leasehold.", "leasehold/internal/", "net/http."}
+	patterns := []string{modulePath + ".", modulePath + "/internal/", "net/http."}
 	var leaked string
 	for deadline := time.Now().Add(testTimeout); time.Now().Before(deadline); time.Sleep(time.Millisecond) {
 		stacks := make([]byte, 1<<20)
@@ -43,7 +46,7 @@ func leakedGoroutines() string {
 		leaked = ""
 		for _, stack := range strings.Split(string(stacks), "\n\n") {
 			inStack := func(name string) bool { return strings.Contains(stack, name) }
-			if !inStack("leasehold.TestMain") && slices.ContainsFunc(patterns, inStack) {
+			if !inStack(modulePath+".TestMain") && slices.ContainsFunc(patterns, inStack) {
 				leaked += stack + "\n\n"
 			}
 		}

@@ -11,7 +11,7 @@ import (
 )
 
 func TestInstallFromGitHub(t *testing.T) {
-	commands := readmeCommands(t, "go mod edit -replace leasehold=github.com/")
+	commands := readmeCommands(t, "go ")
 	repository := regexp.MustCompile("github.com/[^/]+/[^/]+").FindString(commands)
 	t.Setenv("GOPRIVATE", repository)
 	checkInstall(t, repository, commands)
@@ -22,7 +22,7 @@ func TestInstallFromGitServer(t *testing.T) {
 	checkInstall(t, "git.example.org/infra/leasehold", placeholders.Replace(readmeCommands(t, "export GOPRIVATE")))
 }
 
-// readmeCommands returns the shell block of README.md that starts with the prefix.
+// readmeCommands returns the first shell block of README.md that starts with the prefix.
 func readmeCommands(t *testing.T, prefix string) string {
 	t.Helper()
 	for _, block := range codeBlocks(readFile(t, "README.md"), "sh") {
@@ -63,7 +63,7 @@ func checkInstall(t *testing.T, repository, commands string) {
 		t.Setenv(name, value)
 	}
 	defer runCommand(t, program, "go", "clean", "-modcache") // the cache is read-only, so TempDir could not remove it
-	main := "package main\n\nimport \"leasehold\"\n\nfunc main() { println(leasehold.ErrHeld.Error()) }\n"
+	main := "package main\n\nimport \"" + modulePath + "\"\n\nfunc main() { println(leasehold.ErrHeld.Error()) }\n"
 	must(t, os.WriteFile(filepath.Join(program, "main.go"), []byte(main), 0o600))
 	runCommand(t, program, "go", "mod", "init", "example/program")
 	runCommand(t, program, "sh", "-ec", commands)

@@ -72,8 +72,7 @@ func buildReadmePrograms(t *testing.T) (first, snippets string) {
 		must(t, os.WriteFile(filepath.Join(dir, name, "main.go"), []byte(program), 0o600))
 	}
 	runCommand(t, dir, "go", "mod", "init", "example/readme")
-	runCommand(t, dir, "go", "mod", "edit", "-replace", "leasehold="+client)
-	runCommand(t, dir, "go", "get", "leasehold")
+	runCommand(t, dir, "go", "mod", "edit", "-require", modulePath+"@v0.0.0", "-replace", modulePath+"="+client)
 	runCommand(t, dir, "go", "build", "-o", "bin/", "./...")
 	return filepath.Join(dir, "bin", "first"), filepath.Join(dir, "bin", "snippets")
 }

@@ -13,6 +13,7 @@ from .checks import Skipped
 
 ROOT = Path(__file__).resolve().parents[3]
 DRIVERS = "tests/clients/drivers"
+RENAME_GO_MODULE = ROOT / "deploy/release/rename_go_module.py"
 
 # The words of LEASEHOLD_CLIENTS_REQUIRED. Cargo builds the Rust driver, so it has none.
 TOOLCHAINS = {"go": "go", "python": "python", "asyncio": "python", "typescript": "node", "java": "java"}
@@ -47,7 +48,10 @@ async def _go(client: Path, out: Path) -> list[str]:
     _need("go")
     if not (client / "watch.go").exists():  # a released client without watches
         (out / "watch.go").unlink()
-    await output("go", "mod", "edit", f"-replace=leasehold={client}", cwd=out, GOTOOLCHAIN="local")
+    # The driver and the client may come from commits with different module paths.
+    module = (await output("go", "list", "-m", cwd=client, GOTOOLCHAIN="local")).strip()
+    await output(sys.executable, RENAME_GO_MODULE, module, out / "go.mod", *out.glob("*.go"))
+    await output("go", "mod", "edit", f"-replace={module}={client}", cwd=out, GOTOOLCHAIN="local")
     await output("go", "build", "-buildvcs=false", "-o", "driver", ".", cwd=out, GOTOOLCHAIN="local")
     return [str(out / "driver")]
 

@@ -18,6 +18,7 @@ APIDIFF = pinned("go-interfaces")
 JAPICMP = pinned("maven-interfaces")
 GRIFFE = pinned("python-interfaces")
 PEER = "leasehold/peer/"
+RENAME_GO_MODULE = ROOT / "deploy/release/rename_go_module.py"
 
 
 def proto_item(message: str, sources: str) -> str:
@@ -49,11 +50,15 @@ def compare_go(released: Path) -> list[Change]:
     prefix = TOOLS / f"apidiff-{APIDIFF}"
     package = f"golang.org/x/exp/cmd/apidiff@{APIDIFF}"
     apidiff = install(prefix / "apidiff", ["env", f"GOBIN={prefix}", "GOTOOLCHAIN=local", "go", "install", package])
-    (released / "clients/go/canary.go").write_text("package leasehold\n\nfunc Canary() {}\n")
+    old, new = released / "clients/go", ROOT / "clients/go"
+    (old / "canary.go").write_text("package leasehold\n\nfunc Canary() {}\n")
+    # apidiff identifies a type by its import path, which deploy/release/set-repository may have changed since the release.
+    module = run("go", "list", "-m", cwd=new).strip()
+    run(sys.executable, RENAME_GO_MODULE, module, old / "go.mod", *old.rglob("*.go"))
     with tempfile.TemporaryDirectory() as directory:
         listing = Path(directory, "released")
-        run(apidiff, "-m", "-w", listing, "leasehold", cwd=released / "clients/go")
-        report = run(apidiff, "-m", "-incompatible", listing, "leasehold", cwd=ROOT / "clients/go")
+        run(apidiff, "-m", "-w", listing, module, cwd=old)
+        report = run(apidiff, "-m", "-incompatible", listing, module, cwd=new)
     # A line is like "- (*Lock).Release: removed", or "- Lock.Release, method set of *Session: removed".
     lines = [line.removeprefix("- ") for line in report.splitlines()]
     return without_canary([Change(re.sub(r"^package |^\./|[(*)]|[:,].*", "", line), line) for line in lines])
