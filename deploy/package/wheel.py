@@ -11,6 +11,29 @@ from binary import Binary
 
 # `leasehold` is somebody else's on PyPI.
 PROJECT = "leasehold_cli"
+REPOSITORY = "https://github.com/OWNER/leasehold"
+DESCRIPTION = f"""# Leasehold
+
+[Leasehold]({REPOSITORY}) is a self-hosted distributed lock service. Use it when only one process at a time may run a job,
+migrate a database or act as leader.
+
+This package installs `leasehold`, a static binary for Linux that is both the server and the command line.
+To lock from Python code, use [the client]({REPOSITORY}/tree/main/clients/python).
+
+Start a single node with temporary data:
+
+```sh
+leasehold dev
+```
+
+In another terminal, run a command under a lock:
+
+```sh
+leasehold lock orders -- echo "holding the lock"
+```
+
+[The manual]({REPOSITORY}#manual) shows how to run a cluster.
+"""
 
 
 def build(binary: Binary) -> tuple[str, bytes]:
@@ -23,7 +46,10 @@ Version: {binary.version}
 Summary: The command line and the server of Leasehold, a Raft-replicated lock service
 License: Apache-2.0
 Requires-Python: >=3.8
-"""
+Project-URL: Repository, {REPOSITORY}
+Description-Content-Type: text/markdown
+
+{DESCRIPTION}"""
     tags = "".join(f"Tag: py3-none-{platform}\n" for platform in platforms)
     files = [
         (f"{PROJECT}-{binary.version}.data/scripts/leasehold", binary.path.read_bytes(), 0o755),
