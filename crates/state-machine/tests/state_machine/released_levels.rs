@@ -3,12 +3,23 @@
 use bytes::Bytes;
 use leasehold_state_machine::*;
 
+use crate::access_helpers::{CLUSTER_SECRET, access_grant, token_hash};
 use crate::log::*;
 
 /// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, 0.3.0 (a850115) at level 6, 0.4.0 (42da7c9)
-/// at level 7, and 0.5.0 (7a25ae3) at level 8. If the generator changes, compute them again with those releases.
-const RELEASED_CHECKSUMS: [u32; 8] =
-    [3_220_020_667, 1_037_673_470, 593_191_407, 3_631_455_644, 870_031_578, 225_044_229, 4_207_734_565, 4_009_079_602];
+/// at level 7, 0.5.0 (7a25ae3) at level 8, and 0.7.0 at level 9. If the generator changes, compute them again with
+/// those releases.
+const RELEASED_CHECKSUMS: [u32; 9] = [
+    3_220_020_667,
+    1_037_673_470,
+    593_191_407,
+    3_631_455_644,
+    870_031_578,
+    225_044_229,
+    4_207_734_565,
+    4_009_079_602,
+    1_363_925_850,
+];
 const LOG_COUNT: u64 = 100;
 const ENTRIES_PER_LOG: u64 = 200;
 const NAMES: [&str; 3] = ["a", "ab", "c"];
@@ -18,6 +29,8 @@ struct Generator {
     seed: u64,
     requests: Vec<Acquire>,
     grants: Vec<(GrantedLock, LeaseId)>,
+    /// The access version after the previous entry.
+    access_version: u64,
 }
 
 impl Generator {
@@ -93,8 +106,49 @@ impl Generator {
         }
     }
 
+    fn access_change(&mut self) -> Operation {
+        let name = self.pick(&["ann", "ben"]);
+        let changes = [
+            access_grant(name, self.pick(&[Role::Use, Role::Admin]), self.pick(&["a*", "*"])),
+            ChangeAccess::Rotate { name: name.into(), token: token_hash(&format!("{name} {}", self.below(2))) },
+            ChangeAccess::FinishRotation { name: name.into() },
+            ChangeAccess::Revoke { name: name.into() },
+            ChangeAccess::RequireToken { enabled: self.pick(&[false, false, true]) },
+        ];
+        let current = self.access_version;
+        let version = self.pick(&[current, current, current.saturating_sub(1), current + 1]);
+        Operation::ConditionalChangeAccess { change: self.pick(&changes), version }
+    }
+
+    /// Replaces or extends a command of level 8 with what level 9 added.
+    fn extend_to_level_9(&mut self, mut command: Command) -> Command {
+        match self.below(16) {
+            0..3 => command = Command::new(self.access_change()),
+            3 => {
+                let settings = [Setting::MetricsKey([1; 32]), Setting::MetricsKey([2; 32]), Setting::DaprAppIdRequired];
+                let setting = self.pick(&settings);
+                let change = self.pick(&[ChangeSetting::Set(setting.clone()), ChangeSetting::Remove(setting)]);
+                command = Command::new(Operation::ChangeSetting(change));
+            }
+            _ => {}
+        }
+        if let Operation::Release(Release { exit_status, .. }) | Operation::EndHold(EndHold { exit_status, .. }) =
+            &mut command.operation
+        {
+            *exit_status = self.pick(&[None, Some(0), Some(3)]);
+        }
+        // Most commands need the secret, either to change access or because tokens have become required.
+        let sender = if self.below(8) == 0 { None } else { CLUSTER_SECRET };
+        Command { principal: sender.map(|sender| sender.to_text()), ..command }
+    }
+
     /// Draws what a level added only from that level on, so that the checksums of earlier releases stay valid.
     fn command(&mut self, level: u32) -> Command {
+        let command = self.command_up_to_level_8(level);
+        if level < LEVEL_ACCESS_VERSIONS { command } else { self.extend_to_level_9(command) }
+    }
+
+    fn command_up_to_level_8(&mut self, level: u32) -> Command {
         let command = Command::new(self.operation());
         if level < LEVEL_REDIS_MOVES {
             return command;
@@ -131,7 +185,7 @@ impl Generator {
 fn checksum_at(level: u32) -> u32 {
     let mut checksum = crc32fast::Hasher::new();
     for seed in 0..LOG_COUNT {
-        let mut generator = Generator { seed, requests: Vec::new(), grants: Vec::new() };
+        let mut generator = Generator { seed, requests: Vec::new(), grants: Vec::new(), access_version: 0 };
         let mut log = TestLog::bootstrapped_at_level(level);
         // The expiry budget matters only if it runs out.
         log.restore_from_rows(Bounds { command_entry_expiries_max: 1, expiries_per_command: 1, ..Bounds::default() });
@@ -142,6 +196,7 @@ fn checksum_at(level: u32) -> u32 {
                 checksum.update(&codec::encode_outcome(&outcome));
             }
             checksum.update(&codec::encode(&(log.last_events.len(), log.machine.state_hash())));
+            generator.access_version = log.machine.access_version();
             for (_, granted) in log.last_grants() {
                 generator.grants.push((granted.grants[0].clone(), granted.lease));
             }
@@ -153,7 +208,7 @@ fn checksum_at(level: u32) -> u32 {
 #[test]
 fn released_levels_apply_entries_as_released() {
     assert_eq!(
-        [1, 2, 3, 4, 5, 6, 7, 8].map(checksum_at),
+        [1, 2, 3, 4, 5, 6, 7, 8, 9].map(checksum_at),
         RELEASED_CHECKSUMS,
         "a change to `apply` needs a new format level"
     );
