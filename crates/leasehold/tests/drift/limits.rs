@@ -31,6 +31,16 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
     ("Locks in one release", LIMITS_PATH, "RELEASES_MAX"),
     ("Leases in one renewal", LIMITS_PATH, "RENEWALS_MAX"),
     (
+        "Actors in a deadlock; a longer cycle is not detected",
+        "crates/state-machine/src/outcome.rs",
+        "DEADLOCK_CYCLE_LEN_MAX",
+    ),
+    (
+        "Locks, holders and waiters that one search for a deadlock examines",
+        LIMITS_PATH,
+        "DEADLOCK_STEPS_PER_SEARCH_MAX",
+    ),
+    (
         "Holders, waiters or locks of a session that a response lists; its counts are complete",
         LIMITS_PATH,
         "LISTED_MAX",
@@ -43,6 +53,11 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
     ),
     ("Open calls of an unauthenticated connection", "crates/frontend/src/accept/request_throttle.rs", "OPEN_CALLS_MAX"),
     ("Size of a gRPC request, uncompressed", CALL_LIMITS_PATH, "REQUEST_BYTES_MAX"),
+    (
+        "The same for a unary call of `LockService` without gzip",
+        "crates/frontend/src/grpc/mod.rs",
+        "STREAM_MESSAGE_BYTES_MAX",
+    ),
     ("Size of an HTTP request body", "crates/frontend/src/http/v1/body.rs", "BODY_BYTES_MAX"),
     ("Operations in a `Connect` message", "crates/frontend/src/grpc/connect/stream.rs", "MESSAGE_OPERATIONS_MAX"),
     (
