@@ -53,7 +53,9 @@ fn readme_lock_from_grpcurl_survives_partition() -> Result<()> {
     let script = ClusterScript::new()?;
     let commands = code_block_after("Start a local cluster")?
         .replace("$PWD/target/debug", &script.binary.parent().context("a directory")?.to_string_lossy())
-        .replace("127.0.0.1:7410", &script.client_address(2));
+        .replace("127.0.0.1:7400", &script.client_address(1))
+        .replace("127.0.0.1:7410", &script.client_address(2))
+        .replace("127.0.0.1:7420", &script.client_address(3));
     // A second run must not wait for the lock of the first.
     for _ in 0..2 {
         let mut shell = script.command("sh");
@@ -62,6 +64,7 @@ fn readme_lock_from_grpcurl_survives_partition() -> Result<()> {
         let output = shell.env("LEASEHOLD_ENDPOINTS", script.client_address(1)).output()?;
         let (stdout, stderr) = (String::from_utf8(output.stdout)?, String::from_utf8(output.stderr)?);
         ensure!(output.status.success() && stderr.contains("is cut off from the others"), "{stdout}{stderr}");
+        ensure!(stdout.matches("validForMs").count() == 2, "Lock and Renew should both return a validity: {stdout}");
         let token = find_token(&stdout.replace('"', " "))?;
         ensure!(stdout.matches(&token).count() == 2, "Lock and get should show the same token: {stdout}");
     }
