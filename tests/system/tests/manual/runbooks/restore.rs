@@ -11,7 +11,7 @@ const NODES: [u64; 3] = [1, 2, 3];
 /// This machine also stands in for the admin host.
 const SURVIVOR: u64 = 2;
 const SPARE: u64 = 4;
-const DOCUMENTED_BACKUP: &str = "/var/backups/leasehold-2026-12-30.backup";
+const DOCUMENTED_BACKUP: &str = "/var/backups/leasehold-DATE.backup";
 
 struct RestoreCommands {
     init: String,
