@@ -1,20 +1,22 @@
-//! Tests that send appends to a real node from a simulated peer.
+//! Tests that send appends, votes and snapshots to a real node from a simulated peer.
 
 use std::collections::BTreeMap;
-use std::future::ready;
+use std::future::{pending, ready};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use leasehold_platform::net::Dialer;
-use leasehold_state_machine::{LEVEL_MAX, StateMachine};
+use leasehold_state_machine::storage::SnapshotFile;
+use leasehold_state_machine::{Batch, BootstrapCluster, Command, LEVEL_MAX, Limits, LogTime, Operation, StateMachine};
 use openraft::errors::RPCError;
-use openraft::network::{NetStreamAppend, RPCOption, RaftNetworkFactory};
-use openraft::raft::AppendEntriesRequest;
+use openraft::network::{NetSnapshot, NetStreamAppend, NetVote, RPCOption, RaftNetworkFactory};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
+use crate::apply::applier::to_raft_snapshot;
 use crate::apply::published::PublishedState;
 use crate::apply::snapshots::SnapshotStore;
 use crate::raft::network::{Network, PeerLink};
@@ -24,7 +26,7 @@ use crate::transport::Transport;
 use crate::transport::address_book::AddressBook;
 use crate::types::clock::Clock;
 use crate::types::timing::AdaptiveTiming;
-use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote};
+use crate::types::{LeaderId, LogId, RaftId, Term, TypeConfig, Vote, entry_id};
 
 struct LinkFixture {
     node: Node,
@@ -135,5 +137,55 @@ async fn response_to_abandoned_heartbeat_is_not_reused() {
     let response = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
     assert!(matches!(response, Some(Ok(Err(_)))), "{response:?}");
     drop(responses);
+    node.shutdown().await;
+}
+
+/// Gives the node a vote for the sender in a later term, as if the sender had been rolled back from that term.
+/// `exchange` then sends a request with the sender's older vote, and returns the vote that openraft would receive.
+async fn assert_lost_vote_is_disowned(link: &mut PeerLink, exchange: impl AsyncFn(&mut PeerLink, Vote) -> Vote) {
+    // The node campaigns if it receives nothing for a while. It then responds with its own vote, and the round repeats.
+    for round in 1..=20 {
+        let term = Term(HIGH_TERM + 1_000 * round);
+        let heartbeat = AppendEntriesRequest { vote: Vote::new_committed(term, RaftId(2)), ..append_request() };
+        let mut responses = link.stream_append(stream::once(ready(heartbeat)), rpc_option()).await.unwrap();
+        let response = tokio::time::timeout(TEST_TIMEOUT, responses.next()).await.expect("no response");
+        assert!(matches!(response, Some(Ok(Ok(_)))), "{response:?}");
+        drop(responses);
+        let received = exchange(link, append_request().vote).await;
+        if received.leader_id.node_id != RaftId(1) {
+            assert_eq!(received, Vote::new(term, RaftId(0)), "the vote should be for nobody");
+            return;
+        }
+    }
+    panic!("the node has campaigned in every round");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_vote_in_response_to_vote_request_is_disowned() {
+    let LinkFixture { node, mut link, _dirs, .. } = link_fixture().await;
+    assert_lost_vote_is_disowned(&mut link, async |link, vote| {
+        let request = VoteRequest::new(Vote { committed: false, ..vote }, None);
+        link.vote(request, rpc_option()).await.unwrap().vote
+    })
+    .await;
+    node.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_vote_in_response_to_snapshot_is_disowned() {
+    let LinkFixture { node, mut link, _dirs, .. } = link_fixture().await;
+    // The node checks the snapshot's cluster before it compares the votes.
+    let cluster = node.state().cluster().unwrap();
+    let bootstrap = BootstrapCluster { cluster, counter_start: 1, limits: Limits::default(), level: LEVEL_MAX };
+    let last = entry_id(LogId { leader_id: append_request().vote.leader_id, index: 1_000_000 });
+    let commands = vec![Command::new(Operation::Bootstrap(bootstrap))];
+    let (mut state, dir) = (StateMachine::new(), TempDir::new().unwrap());
+    state.apply(last, &Batch { time: LogTime(0), stamped_by: last.leader, commands });
+    let file = SnapshotFile::write_from_state(dir.path(), &mut state).unwrap();
+    assert_lost_vote_is_disowned(&mut link, async |link, vote| {
+        let snapshot = to_raft_snapshot(file.clone()).unwrap();
+        link.full_snapshot(vote, snapshot, pending(), rpc_option()).await.unwrap().vote
+    })
+    .await;
     node.shutdown().await;
 }

@@ -12,7 +12,7 @@
 //! The invariant is that a node leads only a term that its current data directory has won.
 //!
 //! Tested by `leader_is_elected_anew_if_peer_has_its_lost_vote` in `tests/nodes/peers.rs`. Remove this file when that
-//! test passes without it.
+//! test passes without it. `raft/link_tests.rs` tests the responses to votes and snapshots.
 
 use crate::types::{LeaderId, RaftId, Vote};
 
