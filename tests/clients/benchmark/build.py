@@ -72,20 +72,20 @@ def etcd() -> str:
     return str(TOOLS / "etcd")
 
 
-def go_plugins(with_etcd: bool) -> list[Path]:
-    """Downloads their modules."""
+def go_plugins(libraries: set[str]) -> list[Path]:
+    """Downloads their modules. The plug-ins for etcd and gRPC are slow to build, so they are included only if needed."""
     required = (PLUGINS / "go.mod").read_text()
     for module, number in (pins("go") | pins("go-speed")).items():
         if f"\t{module} " in required and f"\t{module} {number}\n" not in required:
             sys.exit(f"go.mod has another {module} than versions.toml: run `tests/programs/newer --lock`")
-    sources = ["redis.go", "etcd.go"] if with_etcd else ["redis.go"]
+    sources = ["redis.go", *(f"{name}.go" for name in ("etcd", "grpc") if name in libraries)]
     run("go", "list", "-mod=readonly", "-deps", "-f={{/* no output */}}", *sources)
     return [PLUGINS / name for name in [*sources, "go.mod", "go.sum"]]
 
 
-async def driver(language: str, checkout: Path, out: Path, with_etcd: bool) -> Program:
+async def driver(language: str, checkout: Path, out: Path, libraries: set[str]) -> Program:
     if language == "go":
-        plugins = go_plugins(with_etcd)
+        plugins = go_plugins(libraries)
         versions = f"Go {version('go', 'version')}, redsync {pins('go')['github.com/go-redsync/redsync/v4'].lstrip('v')}"
     elif language == "java":
         run(PROGRAMS / "install", "java")
@@ -101,5 +101,5 @@ async def driver(language: str, checkout: Path, out: Path, with_etcd: bool) -> P
         run(PROGRAMS / "install", "node")
         plugins = [PLUGINS / "redis-plugin.mjs", INSTALLED / "redlock/node_modules"]
         versions = f"Node.js {version('node', '--version')}, redlock {pins('npm')['redlock']}"
-    command = await build("asyncio" if language == "python" else language, checkout, checkout / DRIVERS, out, plugins, optimize=True)
+    command = await build("asyncio" if language == "python" else language, checkout, ROOT / DRIVERS, out, plugins, optimize=True)
     return Program(command, versions, WARM_UP_SECONDS.get(language, 0))

@@ -60,7 +60,8 @@ class Load:
     async def start(self, system: str) -> None:
         row, addresses = self._row, await self._servers.addresses(system)
         self._pids = self._servers.pids(SYSTEMS[system].server)
-        self._handle = self._driver.load(SYSTEMS[system].library, addresses, row.callers, row.clients, row.is_hot, row.rate)
+        library = SYSTEMS[system].library
+        self._handle = self._driver.load(library, addresses, row.callers, row.clients, row.is_hot, rate=row.rate, hold=row.hold_ms)
         await self._handle.until_cycles(min(row.callers, row.rate or row.callers))
         await asyncio.sleep(SETTLE_SECONDS)
 

@@ -51,6 +51,8 @@ class Servers:
         follower = leader.number % len(NODES)
         if SYSTEMS[system].library == "redis":
             return [str((nodes[follower] if "follower" in system else leader).redis)]
+        if SYSTEMS[system].library == "grpc":
+            return [str(node.grpc) for node in nodes]
         # A follower comes first, so the client has to find the leader.
         return [str(node.http) for node in nodes[follower:] + nodes[:follower]]
 

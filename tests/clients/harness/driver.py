@@ -46,7 +46,7 @@ class DriverProcess:
     ) -> DriverProcess:
         pipe = asyncio.subprocess.PIPE
         process = await asyncio.create_subprocess_exec(
-            *command, env=environment(**variables), stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 20
+            *command, env=environment(**variables), stdin=pipe, stdout=pipe, stderr=pipe, limit=1 << 24
         )
         host = cls(process, transcript)
         cleanup.push_async_callback(host.kill)
@@ -139,11 +139,11 @@ class Driver:
         await watch.expect("started")
         return watch
 
-    def load(self, library: str, addresses: Sequence[str], callers: int, clients: int, is_hot: bool, rate: int = 0) -> Handle:
-        """Starts a load. The handle's lock is the prefix of all its names."""
+    def load(self, library: str, addresses: Sequence[str], callers: int, clients: int, is_hot: bool, **options: int) -> Handle:
+        """Starts a load, with the options that are not 0. The handle's lock is the prefix of all its names."""
         prefix = f"{secrets.token_hex(4)}-"
         words = f"{library} {','.join(addresses)} {callers} {clients} {'hot' if is_hot else 'new'} {prefix}"
-        return self.command("load", prefix, f"{words} {rate}" if rate else words)
+        return self.command("load", prefix, " ".join([words, *(f"{name}={value}" for name, value in options.items() if value)]))
 
     async def close(self) -> None:
         self.send("close")

@@ -9,13 +9,14 @@ from .steps import one_node
 
 CALLERS = 2
 CYCLES_MIN = 10
-GO_VARIANTS = [("background", 1, False, 0), ("leasehold", CALLERS, True, 0), ("leasehold", 1, False, 500)]
+# The library, the clients, whether all callers use one lock, the rate, and the hold in ms.
+GO_VARIANTS = [("background", 1, False, 0, 0), ("leasehold", CALLERS, True, 0, 2), ("leasehold", 1, False, 500, 0)]
 
 
 async def counts_cycles(trial: Trial) -> None:
     _, proxy, driver = await one_node(trial)
-    for library, clients, is_hot, rate in [("leasehold", 1, False, 0), *(GO_VARIANTS if trial.language == "go" else [])]:
-        load = driver.load(library, [proxy.address], CALLERS, clients, is_hot, rate)
+    for library, clients, is_hot, rate, hold_ms in [("leasehold", 1, False, 0, 0), *(GO_VARIANTS if trial.language == "go" else [])]:
+        load = driver.load(library, [proxy.address], CALLERS, clients, is_hot, rate=rate, hold=hold_ms)
         _, start = await load.count()
         await load.until_cycles(CYCLES_MIN)
         await load.send("cancel").expect("ended")

@@ -56,8 +56,14 @@ func (h *handle) load(words []string) {
 		clients[i] = connect(addresses, callers/len(clients))
 	}
 	var meanGap float64 // between the cycles of one caller, in nanoseconds
-	if len(words) > 6 {
-		meanGap = float64(callers) * 1e9 / must(strconv.ParseFloat(words[6], 64))
+	var meanHold time.Duration
+	for _, option := range words[6:] {
+		switch name, value, _ := strings.Cut(option, "="); name {
+		case "rate":
+			meanGap = float64(callers) * 1e9 / must(strconv.ParseFloat(value, 64))
+		case "hold":
+			meanHold = milliseconds(value)
+		}
 	}
 	var running sync.WaitGroup
 	running.Add(callers)
@@ -75,10 +81,15 @@ func (h *handle) load(words []string) {
 				if h.ctx.Err() != nil {
 					return
 				}
+				work := func() {
+					h.latencies.record(start)
+					// Holds of equal length would keep the callers in step, which favors a server that batches.
+					time.Sleep(time.Duration(rand.ExpFloat64() * float64(meanHold)))
+				}
 				if isHot {
-					cycle(prefix, func() { h.latencies.record(start); checkExclusion() })
+					cycle(prefix, func() { checkExclusion(work) })
 				} else {
-					cycle(callerPrefix+strconv.Itoa(number), func() { h.latencies.record(start) })
+					cycle(callerPrefix+strconv.Itoa(number), work)
 				}
 				h.cycles.Add(1)
 			}
@@ -130,11 +141,12 @@ func (l *latencies) drain() (p50, p99 int64) {
 
 var hotHolders atomic.Int32
 
-// checkExclusion runs while the hot lock is held. It yields, so that a second holder gets to run.
-func checkExclusion() {
+// checkExclusion runs the work under the hot lock. It yields, so that a second holder gets to run.
+func checkExclusion(work func()) {
 	if hotHolders.Add(1) != 1 {
 		panic("mutual exclusion is violated: two callers hold the lock")
 	}
+	work()
 	runtime.Gosched()
 	hotHolders.Add(-1)
 }
