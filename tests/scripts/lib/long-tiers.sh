@@ -42,6 +42,12 @@ run_moves() {
   LEASEHOLD_MOVE_SEEDS="$seed..$((seed + 300))" run_tests --test interop careless_operator -- --nocapture
 }
 
+run_scaling() {
+  # The driver is also built for release, because a debug build's fixed costs would hide growth.
+  build --release --bin transport-driver &&
+    run_script release measure/scaling --seed "$seed" --rust-driver "${CARGO_TARGET_DIR:-target}/release/transport-driver"
+}
+
 part simulation/seeds run_program release sim --seeds 1000 --seed "$seed" --once
 # These seeds run twice, which checks that they are repeatable, and with debug assertions.
 part simulation/repeated run_program dev sim --seeds 100 --seed "$((seed + 1000))"
@@ -52,6 +58,7 @@ part simulation/long run_program dev sim --seeds 4 --seed "$((seed + 5))" --step
 
 part seeded-bugs/all run_program dev seeded-bugs --trust-baseline
 part instruction-counts/all tests/run measure/instructions
+part scaling/all run_scaling
 part failpoints/all run_tests --features leasehold-system-tests/failpoints --test failpoints
 
 part nemesis/three-nodes run_nemesis three-nodes --runs 80 --at-once 4 --seed "$seed"
