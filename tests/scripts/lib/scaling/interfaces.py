@@ -230,7 +230,8 @@ async def client(site: Site, language: str, command: list[str]) -> Interface:
         "get the crowded lock": lambda: driver.get(CROWDED),
         "list all locks": lambda: driver.read("list", PREFIX),
     }
-    return Interface(language, features, node_clock(site) | {"client CPU": lambda: cpu_seconds(driver.process.pid)})
+    # The node's clock would also count the long polls of all other clients.
+    return Interface(language, features, {"client CPU": lambda: cpu_seconds(driver.process.pid)})
 
 
 APIS = [cli, busy_host, grpc, http, bystander, dapr, redis]
