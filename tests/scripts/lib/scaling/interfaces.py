@@ -22,6 +22,7 @@ from .protocols import Grpc, Http, Resp
 from .site import CROWDED, FREE, HELD, PREFIX, Site, hold, new_name, shared
 
 UNLOCK_SCRIPT = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) else return 0 end"
+OTHER_CYCLES = 200
 # For JIT compilers, whose work would hide growth.
 WARM_UP_CYCLES = 100
 
@@ -56,6 +57,7 @@ async def cli(site: Site) -> Interface:
         "tracked": ["tracked"],
         "cluster status": ["cluster", "status"],
         "access locks": ["access", "locks", "bystander"],
+        "access locks of all": ["access", "locks", "app"],
         "backup": ["cluster", "backup", "--file", str(site.cluster.directory / "backup")],
         "lock, unlock": ["lock", "command", "--", "true"],
     }
@@ -181,17 +183,9 @@ async def redis(site: Site) -> Interface:
     async def expect(reply: object, *words: str) -> None:
         require_equal(await connection.call(*words), reply)
 
-    async def cycle(name: str, subscriber: Resp | None = None) -> None:
+    async def cycle(name: str) -> None:
         await expect("OK", "SET", name, "owner", "NX", "PX", str(LONG_TTL_MS))
-        if subscriber:
-            await subscriber.call("SUBSCRIBE", f"redisson_lock__channel:{{{name}}}")
         await expect("1", "EVAL", UNLOCK_SCRIPT, "1", name, "owner")
-
-    async def wake() -> None:
-        subscriber = await site.connect(Resp, site.redis)
-        await cycle(new_name(), subscriber)
-        await subscriber.read()
-        subscriber.writer.close()
 
     await expect("OK", "SET", own, "owner", "NX", "PX", str(LONG_TTL_MS))
     features: dict[str, Callable[[], Awaitable[object]]] = {
@@ -199,9 +193,27 @@ async def redis(site: Site) -> Interface:
         "renew": lambda: expect("OK", "SET", own, "owner", "IFEQ", "owner", "PX", str(LONG_TTL_MS)),
         "try a held lock": lambda: expect(None, "SET", own, "other", "NX", "PX", "1000"),
         "get": lambda: expect("owner", "GET", own),
-        "wake a subscriber": wake,
     }
     return Interface("Redis", features, node_clock(site))
+
+
+async def subscriber(site: Site) -> Interface:
+    """Events wait behind a throttle, which takes no CPU time. So this measures the time until a release is published."""
+    connection = await site.connect(Resp, site.redis)
+
+    async def wake() -> None:
+        waiter, names = await site.connect(Resp, site.redis), [new_name() for _ in range(OTHER_CYCLES + 1)]
+        await waiter.call("SUBSCRIBE", f"{names[-1]}-channel:{names[-1]}")
+        commands: list[tuple[str, ...]] = [("SET", name, "owner", "NX", "PX", str(LONG_TTL_MS)) for name in names]
+        commands += [("DELEX", name, "IFEQ", "owner") for name in names]
+        for words in commands:
+            connection.send(*words)
+        for _ in commands:
+            await connection.read()
+        await waiter.read()
+        waiter.writer.close()
+
+    return Interface("Redis", {"wake a subscriber after other locks": wake}, {"latency": time.monotonic})
 
 
 async def client(site: Site, language: str, command: list[str]) -> Interface:
@@ -234,4 +246,4 @@ async def client(site: Site, language: str, command: list[str]) -> Interface:
     return Interface(language, features, {"client CPU": lambda: cpu_seconds(driver.process.pid)})
 
 
-APIS = [cli, busy_host, grpc, http, bystander, dapr, redis]
+APIS = [cli, busy_host, grpc, http, bystander, dapr, redis, subscriber]

@@ -27,6 +27,7 @@ CROWDED = f"{PREFIX}0"
 SHARED_LOCKS = 20
 TRACKED_PER_PREFIX_MAX = 100
 HOLDS_IN_FLIGHT_MAX = 2_000
+GRPC_CONNECTIONS = 64
 LONG_POLL_MS = 10_000
 
 
@@ -107,9 +108,12 @@ class Site:
         await self._keep_waiting([hold(f"{PREFIX}{number}", wait_ms=0) for number in range(self.size)], self.token)
 
     async def add_sessions(self) -> None:
-        grpc = await self.connect(Grpc, self.node.grpc)
-        for _ in range(self.size):
-            await grpc.call("LockService/OpenSession", {2: secrets.token_hex(16), 3: LONG_TTL_MS, 4: "owner"})
+        async def open_sessions(first: int) -> None:
+            grpc = await self.connect(Grpc, self.node.grpc)
+            for _ in range(first, self.size, GRPC_CONNECTIONS):
+                await grpc.call("LockService/OpenSession", {2: secrets.token_hex(16), 3: LONG_TTL_MS, 4: "owner"})
+
+        await asyncio.gather(*map(open_sessions, range(GRPC_CONNECTIONS)))
 
     async def add_tracked_locks(self) -> None:
         for group in {number // TRACKED_PER_PREFIX_MAX for number in range(self.size)}:
