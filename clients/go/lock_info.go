@@ -68,7 +68,7 @@ func (l *Locks) Get(ctx context.Context, name string) (LockInfo, error) {
 // List returns the locks in use whose names start with prefix, sorted by name. A long list is read in pages, so it is not one snapshot.
 func (l *Locks) List(ctx context.Context, prefix string) ([]LockInfo, error) {
 	var locks []LockInfo
-	for q := (query{Prefix: &prefix}); ; {
+	for q := (query{Prefix: &prefix, PageSize: pageSize}); ; {
 		page, err := read[pageJSON](ctx, l, locksPath, q)
 		if err != nil {
 			return nil, err

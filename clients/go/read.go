@@ -12,11 +12,15 @@ import (
 
 const lockPath, locksPath, watchPath = "/v1/lock", "/v1/locks", "/v1/watch"
 
+// pageSize is the largest that a node accepts.
+const pageSize = 1000
+
 // query is the body of a read request.
 type query struct {
 	Namespace string  `json:"namespace,omitempty"`
 	Name      string  `json:"name,omitempty"`
 	Prefix    *string `json:"prefix,omitempty"`
+	PageSize  int     `json:"page_size,omitempty"`
 	PageToken string  `json:"page_token,omitempty"`
 	After     string  `json:"after,omitempty"`
 	WaitMs    int64   `json:"wait_ms,omitempty"`

@@ -103,12 +103,12 @@ function parseReservation(fields: Fields): Reservation {
 }
 
 function parseHolder(fields: Fields): Holder {
-  return {
-    ...parseReservation(fields),
+  // V8 is many times slower at adding properties after a spread.
+  return Object.assign(parseReservation(fields), {
     value: stringField(fields, "value"),
     valueHex: stringField(fields, "value_hex") || undefined,
     metadata: stringField(fields, "metadata"),
     heldMs: numberField(fields, "held_ms") ?? 0,
     minHoldMs: numberField(fields, "min_hold_ms") ?? 0,
-  };
+  });
 }

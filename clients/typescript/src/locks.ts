@@ -27,6 +27,8 @@ import { watchEvents, watchLeader } from "./watch.js";
 
 /** How long an aborted acquire waits for its cancellation, in case the process is frozen or exits next. */
 const CANCEL_WAIT_MS = 250;
+/** The largest that a node accepts. */
+const PAGE_SIZE = 1_000;
 
 /** The parts of a client that are created on first use. */
 interface Components extends RenewerContext {
@@ -136,7 +138,7 @@ export class Locks extends BaseLocker implements LockClient {
     const found: LockInfo[] = [];
     let pageToken: string | undefined;
     do {
-      const page = await reader.read("locks", { prefix, page_token: pageToken }, signal);
+      const page = await reader.read("locks", { prefix, page_size: PAGE_SIZE, page_token: pageToken }, signal);
       found.push(...arrayField(page, "locks").map(parseLockInfo));
       pageToken = stringField(page, "next_page_token");
     } while (pageToken);

@@ -160,6 +160,13 @@ async def large_read(trial: Trial) -> None:
     require_equal(len((await driver.get(lock))["holders"]), 600)
 
 
+async def list_uses_full_pages(trial: Trial) -> None:
+    """A node's default page has only 100 locks."""
+    _, proxy, driver = await one_node(trial)
+    await driver.read("list", trial.unique("empty"))
+    require_equal({request.body.get("page_size") for request in proxy.requests if request.call == "locks"}, {1_000})
+
+
 async def read_limit(trial: Trial) -> None:
     """The limit of 10 s ends a read within a round. It allows for four timeouts."""
     proxies, nodes = await several_addresses(trial, (await trial.cluster()).nodes * 7, one_name=False)
@@ -188,4 +195,5 @@ SCENARIOS = [
     Scenario("watch-rejected", rejected),
     Scenario("watch-many", many_watches, ("go", "asyncio", "typescript", "java"), heavy_in=["java"]),
     Scenario("read-large", large_read),
+    Scenario("list-full-pages", list_uses_full_pages),
 ]

@@ -30,7 +30,12 @@ const SHORT_READS_MAX = 50;
 const RESULT_FIELDS = { lock: "holders", locks: "locks", watch: "events" } as const;
 
 export type Selector = { readonly name: string } | { readonly prefix: string };
-type Query = Selector & { readonly after?: string; readonly wait_ms?: number; readonly page_token?: string | undefined };
+type Query = Selector & {
+  readonly after?: string;
+  readonly wait_ms?: number;
+  readonly page_size?: number;
+  readonly page_token?: string | undefined;
+};
 
 interface Read extends SlotUser {
   readonly call: keyof typeof RESULT_FIELDS;
