@@ -127,7 +127,6 @@ fn default_binary_lacks_failpoints_capability() -> Result<()> {
 /// A process that leaves the namespaces keeps its whole environment. Here it leaves them for new ones, so that a broken
 /// guard cannot change this machine.
 #[test]
-#[expect(clippy::print_stderr, reason = "reports a skipped test")]
 fn hosts_are_added_only_within_the_namespaces_of_a_rig() -> Result<()> {
     let probe = "unshare --mount --net --pid --fork ip link add bridge type bridge";
     if !rustix::process::geteuid().is_root() || !Command::new("sh").args(["-c", probe]).output()?.status.success() {
