@@ -8,11 +8,13 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use leasehold_local_cluster::{Chunk, NodeAddresses, bind_five_digit_port, relay};
 use leasehold_os as os;
 use leasehold_platform::net::ByteStream;
 use leasehold_platform::tls::Protocol;
 use rand::seq::IndexedRandom as _;
+use tokio::io::Interest;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -98,7 +100,14 @@ impl Network {
             routes.push((listener, protocol, all_nodes));
         }
         let (requesters, encryption) = (self.requesters.clone(), encryption.cloned());
-        let proxy = Arc::new(CopyProxy { copy, ports: PortMap(ports), processes, requesters, encryption });
+        let proxy = Arc::new(CopyProxy {
+            copy,
+            ports: PortMap(ports),
+            processes,
+            search_turn: tokio::sync::Mutex::default(),
+            requesters,
+            encryption,
+        });
         for (listener, protocol, nodes) in routes {
             self.serve(listener, protocol, nodes, proxy.clone());
         }
@@ -142,6 +151,8 @@ struct CopyProxy {
     copy: usize,
     ports: PortMap,
     processes: watch::Receiver<Option<ProcessTree>>,
+    /// Held during the search for the process behind a connection.
+    search_turn: tokio::sync::Mutex<()>,
     requesters: RequesterByPorts,
     encryption: Option<Encryption>,
 }
@@ -149,14 +160,26 @@ struct CopyProxy {
 impl CopyProxy {
     /// Records which process has opened `client`. Call this before its first request reaches the node.
     async fn identify(&self, client: &TcpStream, node: &TcpStream) -> io::Result<Requester> {
-        let (source, destination) = (client.peer_addr()?.port(), client.local_addr()?.port());
-        let tree = *self.processes.borrow();
-        let find =
-            move || os::connection_owner(source, destination, || tree.map(ProcessTree::list).unwrap_or_default());
-        let requester = Requester { copy: self.copy, process: tokio::task::spawn_blocking(find).await? };
+        let requester = Requester { copy: self.copy, process: self.find_process(client).await? };
         let ports = (node.local_addr()?.port(), node.peer_addr()?.port());
         self.requesters.lock().unwrap_or_else(PoisonError::into_inner).insert(ports, requester);
         Ok(requester)
+    }
+
+    /// Searches take turns, and skip a connection that its client has closed, which no longer has a process.
+    ///
+    /// Otherwise a moment of overload would never end: a client whose search is slow gives up and connects again, and each
+    /// search that it leaves running slows down the next one.
+    async fn find_process(&self, client: &TcpStream) -> io::Result<Option<os::Process>> {
+        let (source, destination) = (client.peer_addr()?.port(), client.local_addr()?.port());
+        let _turn = self.search_turn.lock().await;
+        if client.ready(Interest::READABLE).now_or_never().transpose()?.is_some_and(tokio::io::Ready::is_read_closed) {
+            return Ok(None);
+        }
+        let tree = *self.processes.borrow();
+        let find =
+            move || os::connection_owner(source, destination, || tree.map(ProcessTree::list).unwrap_or_default());
+        Ok(tokio::task::spawn_blocking(find).await?)
     }
 }
 
