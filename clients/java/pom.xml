@@ -10,7 +10,7 @@
   -->
   <groupId>leasehold</groupId>
   <artifactId>leasehold-parent</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <packaging>pom</packaging>
   <name>Leasehold for Java</name>
   <description>Distributed locks from Leasehold, a Raft-replicated lock service</description>

@@ -1,4 +1,4 @@
-# docker build --file deploy/container/Dockerfile --tag leasehold:0.6.0 .
+# docker build --file deploy/container/Dockerfile --tag leasehold:0.7.0 .
 FROM rust:1.90-slim-bookworm AS build
 WORKDIR /source
 COPY . .

@@ -15,7 +15,7 @@
 # The image is built once, for the first node. The others find it there, and in no registry.
 
 x-node: &node
-  image: leasehold:0.6.0
+  image: leasehold:0.7.0
   pull_policy: never
   command:
   - serve
@@ -52,7 +52,7 @@ services:
   # Forms the cluster, and exits. It changes nothing if the cluster exists.
   # Do not copy this to production: there, emptied nodes must wait for a restore, or they grant locks that are still held.
   init:
-    image: leasehold:0.6.0
+    image: leasehold:0.7.0
     pull_policy: never
     command: [cluster, init, "--endpoints=leasehold-0:7400", --timeout=2m]
     depends_on: [leasehold-0, leasehold-1, leasehold-2]

@@ -156,7 +156,7 @@ spec:
         whenUnsatisfiable: ScheduleAnyway
       containers:
       - name: leasehold
-        image: leasehold:0.6.0
+        image: leasehold:0.7.0
         imagePullPolicy: IfNotPresent
         securityContext:
           allowPrivilegeEscalation: false

@@ -16,7 +16,7 @@ use clap::builder::Resettable;
 use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Command, CommandFactory, FromArgMatches, Id};
-use leasehold_command_io::args::parse_duration;
+use leasehold_command_io::args::{nearest_by_name, parse_duration};
 use leasehold_command_io::exit::{self, Failure};
 use leasehold_platform::settings::{self, CleanedText, RemovedChars, VERBATIM_SUFFIX};
 
@@ -137,10 +137,7 @@ fn misspelled_variable_warnings(own_variables: &BTreeSet<String>) -> Vec<String>
         if !is_candidate || own_variables.contains(&name) || known.contains(&name) {
             return None;
         }
-        // Comparing the lengths first bounds the work for a long name.
-        let candidates = known.iter().filter(|known| upper.chars().nth(known.len() + 2).is_none());
-        let candidates = candidates.filter(|known| strsim::damerau_levenshtein(known, &upper) <= 2);
-        let suggestion = candidates.min_by_key(|known| strsim::damerau_levenshtein(known, &upper))?;
+        let suggestion = nearest_by_name(&upper, 2, known.iter(), ToString::to_string)?;
         Some(format!("ignoring unknown variable {name}: did you mean {suggestion}?"))
     };
     std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter_map(warning).collect()

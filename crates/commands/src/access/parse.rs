@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use clap::builder::{EnumValueParser, PossibleValue, TypedValueParser};
 use clap::{Arg, Command, ValueEnum};
 use leasehold_client::{AccessEntry, AccessRole};
+use leasehold_command_io::args::nearest_by_name;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::sanitize;
 use leasehold_platform::settings;
@@ -80,11 +81,7 @@ pub(super) fn find_principal(entries: &[AccessEntry], name: &str) -> Result<Stri
     }
     // Suggest a name that differs only in case, but do not accept it. It may be a different principal, and revoking
     // that one by mistake would cost it all its locks.
-    let wanted = name.to_lowercase();
-    let distance = |entries: &&str| strsim::damerau_levenshtein(&entries.to_lowercase(), &wanted);
-    // Comparing the lengths first bounds the work for a long name.
-    let candidates = names().filter(|known| wanted.chars().nth(known.len() + EDIT_DISTANCE_MAX).is_none());
-    let nearest = candidates.min_by_key(distance).filter(|entries| distance(entries) <= EDIT_DISTANCE_MAX);
+    let nearest = nearest_by_name(&name.to_lowercase(), EDIT_DISTANCE_MAX, names(), |known| known.to_lowercase());
     let advice = match nearest {
         Some(nearest) => format!("did you mean {}?", sanitize(nearest)),
         None => "run `leasehold access ls` to list the principals".to_owned(),

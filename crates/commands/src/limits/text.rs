@@ -1,7 +1,7 @@
 //! Parses and formats the names and values of limits.
 
 use leasehold_client::{LimitChange, LimitInfo, LimitUnit};
-use leasehold_command_io::args::parse_duration;
+use leasehold_command_io::args::{nearest_by_name, parse_duration};
 use leasehold_command_io::output::format_duration_ms;
 use leasehold_platform::settings;
 
@@ -60,12 +60,7 @@ fn unknown_limit_message(name: &str, limits: &[LimitInfo]) -> String {
         words.sort_unstable();
         words.join("-")
     };
-    let wanted = sorted(name);
-    let distance = |info: &&LimitInfo| strsim::damerau_levenshtein(&sorted(&info.name), &wanted);
-    // Comparing the lengths first bounds the work for a long name.
-    let candidates = limits.iter().filter(|info| wanted.chars().nth(info.name.len() + EDIT_DISTANCE_MAX).is_none());
-    let nearest = candidates.min_by_key(distance).filter(|info| distance(info) <= EDIT_DISTANCE_MAX);
-    match nearest {
+    match nearest_by_name(&sorted(name), EDIT_DISTANCE_MAX, limits, |info| sorted(&info.name)) {
         Some(info) => format!("unknown limit {name:?}: did you mean {}?", cli_name(&info.name)),
         None => {
             let names: Vec<String> = limits.iter().map(|info| cli_name(&info.name)).collect();

@@ -5,7 +5,7 @@
   <parent>
     <groupId>leasehold</groupId>
     <artifactId>leasehold-parent</artifactId>
-    <version>0.6.0</version>
+    <version>0.7.0</version>
     <relativePath>../../../../clients/java/pom.xml</relativePath>
   </parent>
   <artifactId>transport-driver</artifactId>
