@@ -70,7 +70,9 @@ pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     print_result(args.output.output, &json, || {
         let header = ["ID", "ADDRESS", "ROLE", "APPLIED", "UP", "LEVEL MAX", "STATE", "VERSION", "PEER ADDRESS"];
         output::print_table(header, status.nodes.iter().map(node_row));
-        output::print_notice(&format!("leasehold: format level {}", status.level));
+        if !status.cluster_id.is_empty() {
+            output::print_notice(&format!("leasehold: format level {}", status.level));
+        }
         let lines = [round_trips_summary, leader_priorities_summary, encryption_summary, secrets_summary]
             .map(|line| line(&status.nodes));
         let upgrade = format_level::upgrade_advice(&status);

@@ -132,6 +132,7 @@ fn can_stop_approves_nothing_that_its_token_cannot_check_or_reserve() {
             let checked =
                 run(command.args(["--tls-ca", &ca, "--token-file", &token]).env_remove("LEASEHOLD_SECRET_FILE"));
             assert!(checked.code != 0 || code == 0, "{name}: {checked:?}");
+            assert!(!checked.stdout.contains("--namespace"), "{name}: {checked:?}");
             checked.code == code && checked.stdout.contains(text)
         });
     }

@@ -31,6 +31,7 @@ fn empty_nodes_report_what_to_run_until_init_forms_the_cluster() {
     eventually("the node is not ready", || http_get(http, "/readyz").contains(ADVICE));
     assert!(http_get(http, "/metrics").contains("\nleasehold_awaiting_init 1\n"));
     eventually("the status has the advice", || cluster.run(["cluster", "status"]).stderr.contains(ADVICE));
+    assert!(!cluster.run(["cluster", "status"]).stderr.contains("format level"), "an empty node has none");
     let health = cluster.run(["cluster", "health"]);
     assert!(health.code == 69 && health.stdout.contains(ADVICE), "{health:?}");
     assert_fails(cluster.run(["cluster", "backup"]), 69, ADVICE);
