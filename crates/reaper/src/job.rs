@@ -57,15 +57,22 @@ impl RunningJob {
     }
 
     fn read_witness(&mut self) -> Vec<Event> {
+        if self.witnessed_signals().is_empty() {
+            return Vec::new();
+        }
+        // The successor starts before the last reading, so that a stop in this moment reaches at least one of the two.
+        let successor = Witness::start();
+        let events = self.witnessed_signals();
+        self.stop_witness();
+        self.witness = successor;
+        events
+    }
+
+    fn witnessed_signals(&self) -> Vec<Event> {
         let received = self.witness.as_ref().map(Witness::received).unwrap_or_default();
         let signals = NamedSignal::iterator().filter_map(|signal| Signal::from_named_raw(signal as i32));
         let signals = signals.filter(|signal| received.contains(*signal) && !JOB_CONTROL_SIGNALS.contains(signal));
-        let events: Vec<Event> = signals.map(Event::Witnessed).collect();
-        if !events.is_empty() {
-            self.stop_witness();
-            self.witness = Witness::start();
-        }
-        events
+        signals.map(Event::Witnessed).collect()
     }
 
     fn stop_witness(&mut self) {
