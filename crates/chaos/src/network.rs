@@ -166,7 +166,8 @@ impl CopyProxy {
         Ok(requester)
     }
 
-    /// Searches take turns, and skip a connection that its client has closed, which no longer has a process.
+    /// Searches take turns, and skip a connection that its client has closed, which no longer has a process. A half-closed
+    /// connection looks the same, so a fault for its holder hits the whole copy.
     ///
     /// Otherwise a moment of overload would never end: a client whose search is slow gives up and connects again, and each
     /// search that it leaves running slows down the next one.
@@ -270,7 +271,36 @@ impl PortMap {
 
 #[cfg(test)]
 mod tests {
+    use std::process::{Command, Stdio};
+
+    use rustix::process::Pid;
+
     use super::*;
+
+    #[tokio::test]
+    async fn closed_connection_is_not_searched_for() {
+        // The only process below the shell counts as the owner of every connection that is searched for.
+        let mut shell = Command::new("sh").args(["-c", "cat; true"]).stdin(Stdio::piped()).spawn().unwrap();
+        let tree = ProcessTree { reaper: Pid::from_child(&shell), group: Pid::from_child(&shell) };
+        let proxy = CopyProxy {
+            copy: 0,
+            ports: PortMap(Vec::new()),
+            processes: watch::channel(Some(tree)).1,
+            search_turn: tokio::sync::Mutex::default(),
+            requesters: RequesterByPorts::default(),
+            encryption: None,
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, _) = listener.accept().await.unwrap();
+        let found = async { while proxy.find_process(&accepted).await.unwrap().is_none() {} };
+        tokio::time::timeout(Duration::from_secs(60), found).await.expect("an open connection has a process");
+
+        drop(client);
+        let skipped = async { while proxy.find_process(&accepted).await.unwrap().is_some() {} };
+        tokio::time::timeout(Duration::from_secs(60), skipped).await.expect("a closed connection is skipped");
+        shell.wait().unwrap();
+    }
 
     #[test]
     fn only_ports_within_addresses_are_rewritten() {
