@@ -17,7 +17,6 @@ use std::time::Duration;
 use batch::{PendingProposals, ProposalBatch};
 use bytes::Bytes;
 use counters::{CounterRaiser, TokenRaiser};
-use gathering::Gathering;
 use in_flight::{EntryInFlight, InFlightCounts};
 use leasehold_failpoints::failpoint;
 use leasehold_state_machine::{LeaderStamp, LogTime, codec};
@@ -69,7 +68,6 @@ pub(crate) struct Proposer {
     /// Commands that were dequeued but are not in an entry yet.
     pending: PendingProposals,
     pacing: Pacer,
-    gathering: Gathering,
     in_flight: Arc<InFlightCounts>,
     /// The leader id (term and node) under which the entries in `in_flight` were proposed.
     leader_stamp: Option<LeaderStamp>,
@@ -105,7 +103,6 @@ impl Proposer {
             proposals,
             pending: PendingProposals::default(),
             pacing: Pacer::default(),
-            gathering: Gathering::default(),
             in_flight: Arc::default(),
             leader_stamp: None,
             last_entry_at: Duration::ZERO,
@@ -200,6 +197,7 @@ impl Proposer {
         if current != self.leader_stamp {
             let ended = std::mem::replace(&mut self.leader_stamp, current);
             self.in_flight = Arc::default();
+            self.pacing = Pacer::default();
             self.published.log_clock.change_leadership(ended, current);
         }
         current
@@ -217,16 +215,15 @@ impl Proposer {
 
     fn pacing_delay(&mut self) -> Option<Duration> {
         let present = self.pending.ready.len() + self.in_flight.commands.load(Ordering::Acquire);
-        self.gathering = self.gathering.with_present(present);
+        self.pacing.record_present(present);
         if self.pending.ready.is_empty()
             || self.leadership.network.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD
         {
-            self.pacing = Pacer::default();
+            self.pacing.end_delay();
             return None;
         }
         let now = self.published.clock.monotonic();
-        let expected = self.gathering.expected();
-        self.pacing.delay(&self.pending.ready, expected, &self.in_flight, &self.published.state.read(), now)
+        self.pacing.delay(&self.pending.ready, &self.in_flight, &self.published.state.read(), now)
     }
 
     fn reject_pending(&mut self) {
@@ -355,11 +352,11 @@ impl Proposer {
             return Ok(false);
         };
         (self.last_entry_at, self.last_quorum_contact_at) = (monotonic, monotonic);
-        // The commands that the leader adds below have no caller that could come back.
+        // The commands that the leader adds below have no client that could send another.
         let command_count = commands.len();
         if command_count > 0 {
             self.last_commands_at = monotonic;
-            self.gathering = self.gathering.after_entry(command_count, monotonic);
+            self.pacing.record_entry(command_count, monotonic);
         }
         if let Some(raise) = self.next_raise(leader, !commands.is_empty(), monotonic) {
             commands.insert(0, raise);

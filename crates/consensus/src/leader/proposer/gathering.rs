@@ -1,15 +1,15 @@
-//! Decides whether the next entry waits for the callers that the leader has just answered.
+//! Decides whether the next entry waits for the clients that have just received a response.
 //!
-//! Callers that send their next command as soon as they are answered, each in a request of its own, arrive one after
+//! Clients that send their next command as soon as they have a response, each in a request of its own, arrive one after
 //! another. The first gets an entry to itself, and the others fall into two or three groups that never merge, because
-//! each is answered at a different time. Waiting until all of them are back saves those entries. For callers that work
-//! between their commands, the same wait is only a delay.
+//! each gets its responses at a different time. Waiting until all of them are back saves those entries. For clients that
+//! work between their commands, the same wait is only a delay.
 //!
-//! The leader cannot tell the two kinds apart, so it tries: **an entry waits for as many commands as were ever present
+//! The leader cannot distinguish the two kinds, so it tries: **an entry waits for as many commands as were ever present
 //! at once, for as long as no wait runs out and the rate is higher than without waiting.**
 //!
-//! Each condition stops a different workload. If callers come and go, more of them arrive while an entry is in flight,
-//! so the expected number rises until a wait runs out. If a few callers hold their locks for less than the longest wait,
+//! Each condition stops a different workload. If clients come and go, more of them arrive while an entry is in flight,
+//! so the expected number rises until a wait runs out. If a few clients hold their locks for less than the longest wait,
 //! none runs out, but they would all wait for the slowest, and the rate shows that.
 //!
 //! The mean latency inside the leader does not work as the second condition: gathered commands spend as long there as
@@ -20,7 +20,7 @@ use std::time::Duration;
 use super::pacing::FULL_BATCH_COMMANDS;
 
 /// The number of entries over which the rate without waiting is measured.
-const MEASURED_ENTRIES: u32 = 32;
+pub(super) const MEASURED_ENTRIES: u32 = 32;
 /// The rate is not judged during this many entries, because the first includes the wait for the groups to merge.
 const GRACE_ENTRIES: u32 = 8;
 /// The rate that gathering must reach, in percent of the rate without it. The margin absorbs some noise.
@@ -45,7 +45,7 @@ enum Phase {
     Paused,
 }
 
-/// What the leader has learned about its callers. It affects only when an entry is proposed, never what it may contain.
+/// What the leader has learned about its clients. It affects only when an entry is proposed, never what it may contain.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Gathering {
     phase: Phase,
@@ -73,14 +73,14 @@ impl Gathering {
         Self { most_present: self.most_present.max(commands), ..self }
     }
 
-    /// Returns the state after an entry with this many commands of callers has been proposed.
+    /// Returns the state after an entry with this many commands of clients has been proposed.
     pub(super) fn after_entry(self, commands: usize, now: Duration) -> Self {
         let counted = Self { entries: self.entries + 1, commands: self.commands + commands as u32, ..self };
         let interval = || now.saturating_sub(self.since) / counted.commands.max(1);
         let fresh = Self { since: now, pause_entries: self.pause_entries, ..Self::default() };
         match self.phase {
             Phase::Measuring if counted.entries < MEASURED_ENTRIES => counted,
-            // A single caller has nobody to wait for.
+            // A single client has nobody to wait for.
             Phase::Measuring if self.most_present <= 1 => fresh,
             Phase::Measuring => {
                 let phase = Phase::Gathering { usual_interval: interval() };
@@ -111,12 +111,12 @@ mod tests {
     /// A run of equal entries: their number, the commands present, the commands in each, and the µs between them.
     type Entries = (u32, usize, usize, u64);
 
-    /// Sixteen callers in three groups, at 5,000 commands a second, for one measurement.
+    /// Sixteen clients in three groups, at 5,000 commands a second, for one measurement.
     const SPLIT: Entries = (MEASURED_ENTRIES, 16, 5, 1_000);
-    /// A wait for those callers that runs out.
+    /// A wait for those clients that runs out.
     const RAN_OUT: Entries = (1, 16, 15, 3_000);
 
-    /// The same callers in one group, at 8,000 commands a second.
+    /// The same clients in one group, at 8,000 commands a second.
     const fn merged(entries: u32) -> Entries {
         (entries, 16, 16, 2_000)
     }
@@ -137,17 +137,17 @@ mod tests {
     }
 
     #[test]
-    fn entries_wait_only_while_all_callers_come_back_and_the_rate_is_higher() {
+    fn entries_wait_only_while_all_clients_come_back_and_the_rate_is_higher() {
         let table: &[(&str, &[Entries], usize)] = &[
             ("nothing waits before the rate is known", &[split(31)], 0),
             ("then an entry waits for all that were present", &[SPLIT], 16),
-            ("a single caller never waits", &[(32, 1, 1, 500)], 0),
+            ("a single client never waits", &[(32, 1, 1, 500)], 0),
             ("nor does it postpone the first attempt", &[(3_200, 1, 1, 500), SPLIT], 16),
             ("a full entry does not wait", &[(32, 500, 100, 5_000), (10, 500, 128, 1_000)], 128),
             ("gathering goes on while it is faster", &[SPLIT, merged(1_023)], 16),
             ("but the usual rate is measured again", &[SPLIT, merged(1_024)], 0),
             ("and gathering resumes at once", &[SPLIT, merged(1_024), SPLIT], 16),
-            ("a caller that joins is expected too", &[SPLIT, merged(10), (1, 17, 17, 2_000)], 17),
+            ("a client that joins is expected too", &[SPLIT, merged(10), (1, 17, 17, 2_000)], 17),
             ("a wait that runs out ends it", &[SPLIT, merged(10), RAN_OUT], 0),
             ("the rate is not judged at first", &[SPLIT, (7, 16, 16, 3_000)], 16),
             ("a gain of 7 % is too little", &[SPLIT, (8, 16, 16, 3_000)], 0),
@@ -156,7 +156,7 @@ mod tests {
             ("a second pause is longer", &[SPLIT, RAN_OUT, split(48), RAN_OUT, split(63), SPLIT], 0),
             ("and ends too", &[SPLIT, RAN_OUT, split(48), RAN_OUT, split(64), SPLIT], 16),
             ("a long attempt needs no pause", &[SPLIT, RAN_OUT, split(48), merged(63), RAN_OUT, SPLIT], 16),
-            ("callers that left are forgotten", &[SPLIT, merged(63), RAN_OUT, (32, 4, 2, 1_000)], 4),
+            ("clients that left are forgotten", &[SPLIT, merged(63), RAN_OUT, (32, 4, 2, 1_000)], 4),
         ];
         for (case, runs, expected) in table {
             assert_eq!(expected_after(runs), *expected, "{case}");

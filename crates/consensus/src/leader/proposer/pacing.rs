@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use leasehold_state_machine::{StateMachine, codec};
 
+use super::gathering::Gathering;
 use super::in_flight::InFlightCounts;
 use crate::leader::queue::Proposal;
 
@@ -28,9 +29,10 @@ pub(super) const FULL_BATCH_COMMANDS: usize = 128;
 const BUSY_ENTRIES_MIN: usize = 2;
 const BUSY_COMMANDS_MIN: usize = 16;
 
-/// The state of the delay before the next entry.
+/// Paces the entries of one leadership.
 #[derive(Default)]
 pub(super) struct Pacer {
+    gathering: Gathering,
     /// When the first command was delayed.
     delayed_since: Option<Duration>,
     /// The number of commands at the front of `ready` that `are_all_deferrable` has already accepted.
@@ -38,12 +40,24 @@ pub(super) struct Pacer {
 }
 
 impl Pacer {
-    /// Returns how much longer to delay the `ready` commands, or `None` to propose them now. `expected` is the number
-    /// of commands to wait for even if the leader is idle.
+    /// Records how many commands are ready or in flight.
+    pub(super) fn record_present(&mut self, commands: usize) {
+        self.gathering = self.gathering.with_present(commands);
+    }
+
+    /// Records an entry with this many commands of clients.
+    pub(super) fn record_entry(&mut self, commands: usize, now: Duration) {
+        self.gathering = self.gathering.after_entry(commands, now);
+    }
+
+    pub(super) fn end_delay(&mut self) {
+        (self.delayed_since, self.deferrable_count) = (None, 0);
+    }
+
+    /// Returns how much longer to delay the `ready` commands, or `None` to propose them now.
     pub(super) fn delay(
         &mut self,
         ready: &[Proposal],
-        expected: usize,
         in_flight: &InFlightCounts,
         state: &StateMachine,
         now: Duration,
@@ -51,11 +65,11 @@ impl Pacer {
         let is_busy = in_flight.entries.load(Ordering::Acquire) >= BUSY_ENTRIES_MIN
             || in_flight.commands.load(Ordering::Acquire) >= BUSY_COMMANDS_MIN;
         let may_wait = (1..FULL_BATCH_COMMANDS).contains(&ready.len())
-            && (is_busy || ready.len() < expected || self.are_all_deferrable(ready, state));
+            && (is_busy || ready.len() < self.gathering.expected() || self.are_all_deferrable(ready, state));
         let remaining = may_wait.then(|| (*self.delayed_since.get_or_insert(now) + DELAY_MAX).saturating_sub(now));
         let remaining = remaining.filter(|remaining| !remaining.is_zero());
         if remaining.is_none() {
-            *self = Self::default();
+            self.end_delay();
         }
         remaining
     }
@@ -77,6 +91,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::leader::proposer::gathering::MEASURED_ENTRIES;
     use crate::leader::queue::Reply;
 
     #[test]
@@ -88,7 +103,7 @@ mod tests {
             let in_flight =
                 InFlightCounts { entries: entries.into(), commands: commands.into(), ..InFlightCounts::default() };
             pacing
-                .delay(&ready, 0, &in_flight, &state, Duration::from_millis(now_ms))
+                .delay(&ready, &in_flight, &state, Duration::from_millis(now_ms))
                 .map(|remaining| remaining.as_millis())
         };
         assert_eq!(delay_ms(1, (0, 0), 0), None);
@@ -102,9 +117,11 @@ mod tests {
     #[test]
     fn idle_leader_waits_briefly_for_the_expected_commands() {
         let (mut pacing, state) = (Pacer::default(), StateMachine::new());
+        pacing.record_present(4);
+        (0..MEASURED_ENTRIES).for_each(|_| pacing.record_entry(2, Duration::ZERO));
         let mut delay_ms = |ready: usize, now_ms| {
             let ready: Vec<_> = (0..ready).map(|_| Proposal { command: Bytes::new(), reply: Reply::noop() }).collect();
-            let delay = pacing.delay(&ready, 4, &InFlightCounts::default(), &state, Duration::from_millis(now_ms));
+            let delay = pacing.delay(&ready, &InFlightCounts::default(), &state, Duration::from_millis(now_ms));
             delay.map(|remaining| remaining.as_millis())
         };
         assert_eq!([delay_ms(1, 0), delay_ms(3, 1), delay_ms(4, 1)], [Some(3), Some(2), None]);
