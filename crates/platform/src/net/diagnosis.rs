@@ -11,8 +11,9 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tonic::transport::{Channel, Endpoint, Error};
 
+use super::dial::Connector;
 use super::tls_dial::as_tls_error;
-use super::{ByteStream, Connector, Dial, Dialer, IoPoll};
+use super::{ByteStream, Dial, Dialer, IoPoll};
 use crate::tls::describe_tls_error;
 
 /// The type of the SETTINGS frame, which an HTTP/2 server sends first. The type is a frame's fourth byte.

@@ -15,8 +15,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use super::dial::{connect_tcp, lookup_future};
 use super::port::{PlaintextMode, TlsPolicy};
-use super::{ByteStream, Dial, Dialer, IoPoll, connect_tcp, host_of, lookup_future};
+use super::{ByteStream, Dial, Dialer, IoPoll, host_of};
 use crate::names::{AddressCache, parse_ip_literal};
 use crate::tls::{ClientTls, NodeTls, VerifiedChain, describe_tls_error};
 
