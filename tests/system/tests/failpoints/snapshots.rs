@@ -100,7 +100,8 @@ async fn survives_faults_while_sending_snapshot_or_purging_log() -> Result<()> {
             let (leader, _) = harness.leader_and_followers().await?;
             for node in [leader, harness.random_follower().await?] {
                 let fault = harness.run.begin_fault(point, Some(node));
-                harness.arm_failpoint(&[node], point, effect).await?;
+                // Use the very next purge. There is only one in 300 entries, and two can outlast the deadline.
+                harness.failpoints(node).set(point, effect.action()).await?;
                 let outcome = harness.wait_for_failpoint_and_heal(&[node], point, effect, &[]).await?;
                 harness.run.end_fault(fault);
                 report_failpoint(point, effect, &outcome);
