@@ -72,9 +72,15 @@ impl LeaseId {
     }
 }
 
-impl fmt::Display for LeaseId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // Formatted by hand: every acquire response contains a lease id, and `{:x}` takes three times as long.
+impl LeaseId {
+    /// The same as `to_string`, without growing an empty string. Every acquire response contains a lease id.
+    #[must_use]
+    pub fn to_hex(self) -> String {
+        self.with_hex(str::to_owned)
+    }
+
+    fn with_hex<T>(self, callback: impl FnOnce(&str) -> T) -> T {
+        // Formatted by hand, because `{:x}` takes three times as long.
         const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
         let bytes = self.0.to_be_bytes();
         let bytes = if self.is_session() { &bytes[..] } else { &bytes[8..] };
@@ -82,7 +88,13 @@ impl fmt::Display for LeaseId {
         for (pair, byte) in text.chunks_exact_mut(2).zip(bytes) {
             pair.copy_from_slice(&[HEX_DIGITS[usize::from(byte >> 4)], HEX_DIGITS[usize::from(byte & 0xf)]]);
         }
-        f.write_str(std::str::from_utf8(&text[..2 * bytes.len()]).map_err(|_| fmt::Error)?)
+        callback(std::str::from_utf8(&text[..2 * bytes.len()]).expect("hexadecimal digits are UTF-8"))
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.with_hex(|text| f.write_str(text))
     }
 }
 

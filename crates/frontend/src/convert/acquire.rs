@@ -16,7 +16,7 @@ fn acquire_response(result: AcquireResult) -> v1::AcquireResponse {
 
 pub(crate) fn granted_response(granted: GrantOutcome) -> v1::AcquireResponse {
     acquire_response(AcquireResult::Granted(v1::Granted {
-        lease: granted.lease.to_string(),
+        lease: granted.lease.to_hex(),
         grants: grants(&granted.grants),
         // A client measures the TTL from when it sent the request. If `confirm` is set, the request has waited since
         // then, so no TTL is reported. The client gets one by renewing the lease (M50).

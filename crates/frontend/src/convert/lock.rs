@@ -71,7 +71,7 @@ pub(super) fn holder(view: HolderView) -> v1::Holder {
     v1::Holder {
         token: view.token.0,
         owner: view.owner,
-        lease: view.lease.to_string(),
+        lease: view.lease.to_hex(),
         mode,
         held_ms: view.held_ms,
         left_ms: view.left_ms,

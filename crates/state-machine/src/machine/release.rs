@@ -1,5 +1,6 @@
 use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
+use crate::containers::slab::SlotId;
 use crate::validate;
 use crate::{
     FencingToken, LEVEL_RELEASED_TOKENS, LEVEL_REPORTED_SUCCESS, LossReason, Outcome, Rejection, Release,
@@ -39,8 +40,12 @@ impl StateMachine {
         match status {
             GrantStatus::Ended(reason) => ReleaseOutcome { released: false, reason, still_held: false },
             GrantStatus::Held => {
-                let exit_status = if self.is_loss_of_hold(token) { Some(EXIT_STATUS_LOST) } else { self.exit_status };
-                self.with_exit_status(exit_status, |this| this.end_grant(token, LossReason::Released, ""));
+                // The grant is gone if this command has already released another grant of its hold.
+                if let Some(slot) = self.tables.grants().find(&token) {
+                    let exit_status =
+                        if self.is_loss_of_hold(slot) { Some(EXIT_STATUS_LOST) } else { self.exit_status };
+                    self.with_exit_status(exit_status, |this| this.end_grant_at(slot, LossReason::Released, ""));
+                }
                 if self.level() >= LEVEL_RELEASED_TOKENS {
                     self.tables.record_released_token(token);
                 }
@@ -50,9 +55,8 @@ impl StateMachine {
     }
 
     /// The client of a hold releases it by its id, so a release by token is a loss for that client (M136).
-    fn is_loss_of_hold(&self, token: FencingToken) -> bool {
-        let grant = self.tables.grants().get(&token);
-        self.level() >= LEVEL_REPORTED_SUCCESS
-            && grant.is_some_and(|grant| self.tables.lease_of(grant).value.renewal_state.is_hold())
+    fn is_loss_of_hold(&self, slot: SlotId) -> bool {
+        let grant = self.tables.grants().value_at(slot);
+        self.level() >= LEVEL_REPORTED_SUCCESS && self.tables.lease_of(grant).value.renewal_state.is_hold()
     }
 }

@@ -12,7 +12,13 @@ impl StateMachine {
     /// Ends a grant. An acquire's own lease ends with its last grant; a hold's lease ends as soon as any of its grants
     /// does.
     pub(super) fn end_grant(&mut self, token: FencingToken, reason: LossReason, note: &str) {
-        let Some(slot) = self.tables.grants().find(&token) else { return };
+        if let Some(slot) = self.tables.grants().find(&token) {
+            self.end_grant_at(slot, reason, note);
+        }
+    }
+
+    /// Like [`Self::end_grant`], for a grant that was just looked up.
+    pub(super) fn end_grant_at(&mut self, slot: SlotId, reason: LossReason, note: &str) {
         let grant = self.end_grant_keep_lease(slot, reason, note);
         let Row { key: id, value: lease } = self.tables.leases().row(grant.slots.lease);
         if lease.session.is_none() && lease.grants.is_empty() {
