@@ -4,7 +4,10 @@ git cat-file -e "$commit^{commit}" 2>/dev/null ||
   { echo "this clone lacks the released commit $commit: run \`git fetch --unshallow\`" >&2 && exit 1; }
 checkout="target/released/$commit"
 mkdir -p "$checkout"
-git archive "$commit" | tar --extract --no-same-owner --directory "$checkout"
+# Unpack only once, because another check may be using these files.
+flock "$checkout" bash -eo pipefail -c '[ ! -e "$1/.unpacked" ] || exit 0
+  git archive "$0" | tar --extract --no-same-owner --directory "$1"
+  touch "$1/.unpacked"' "$commit" "$checkout"
 
 # Prints the path of the release's binary. Builds it unless LEASEHOLD_OLD_BIN names it.
 released_binary() {
