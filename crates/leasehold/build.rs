@@ -33,12 +33,17 @@ fn main() -> io::Result<()> {
     if env::var_os("CARGO_FEATURE_POSIX_FALLBACKS").is_some() {
         startup.define("POSIX_FALLBACKS", None);
     }
-    if env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static")) {
+    let is_static = env::var("CARGO_CFG_TARGET_FEATURE").is_ok_and(|features| features.contains("crt-static"));
+    if is_static {
         startup.define("STATIC_LIBC", None);
     }
     // Link the object file directly, because the linker drops a library that nothing references.
     for object in startup.file("src/startup.c").compile_intermediates() {
         println!("cargo:rustc-link-arg-bins={}", object.display());
+    }
+    // The object comes after the C library, and GNU ld, which Rust uses for arm64, does not search an archive twice.
+    if is_static {
+        println!("cargo:rustc-link-arg-bins=-l:libc.a");
     }
     let mut hash = FNV_OFFSET;
     for source in SOURCE_PATHS {
