@@ -35,6 +35,8 @@ struct Servers {
     cluster: Cluster,
     client: Client,
     redis: RedisServer,
+    /// Every command reaches Redis through this proxy, because a move must name the address that it was prepared for.
+    distant_redis: Proxy,
     connection: RespConnection,
 }
 
@@ -67,14 +69,15 @@ impl Servers {
 
     async fn addresses(&self) -> Result<(u64, [String; 2])> {
         let leader = self.cluster.wait_for_leader().await?;
-        Ok((leader, [self.redis.address(), self.cluster.node(leader).redis_address()]))
+        Ok((leader, [self.distant_redis.address(), self.cluster.node(leader).redis_address()]))
     }
 
     async fn interrupt_copy(&mut self, side: &str, prefix: &str, victim: Victim) -> Result<()> {
         let (leader, mut addresses) = self.addresses().await?;
-        let target = &mut addresses[usize::from(side == "cluster")];
-        let proxy = Proxy::start_with_latency(target.clone(), ROUND_TRIP).await?;
-        *target = proxy.address();
+        let distant_node = Proxy::start_with_latency(addresses[1].clone(), ROUND_TRIP).await?;
+        if side == "cluster" {
+            addresses[1] = distant_node.address();
+        }
         let copy = self.start("move", side, prefix, &addresses)?;
         let has_first_lock = || async {
             let key = format!("{prefix}1");
@@ -112,7 +115,8 @@ async fn second_run_completes_an_interrupted_copy() -> Result<()> {
     let (cluster, redis) = (Cluster::start(options).await?, RedisServer::start(&redis).await?);
     let client = Client::connect(ClientOptions::new(cluster.endpoints())).await?;
     let connection = RespConnection::connect(&redis.address()).await?;
-    let mut servers = Servers { cluster, client, redis, connection };
+    let distant_redis = Proxy::start_with_latency(redis.address(), ROUND_TRIP).await?;
+    let mut servers = Servers { cluster, client, redis, distant_redis, connection };
     for (prefix, victim) in [("a:", None), ("b:", Some(Victim::Command)), ("c:", Some(Victim::Leader))] {
         servers.connection.call(&["EVAL", CREATE_LOCKS, "0", prefix, &LOCKS.to_string()]).await?;
         let (_, addresses) = servers.addresses().await?;
