@@ -35,7 +35,7 @@ struct NemesisArgs {
     /// Seed for all random choices (default: random)
     #[arg(long)]
     seed: Option<u64>,
-    /// How long to inject faults
+    /// The length of the plan. Each fault waits for its victim and phase, so a run can take twice as long or more
     #[arg(long, default_value_t = 1.0)]
     minutes: f64,
     /// Perform a short run (12 s) instead
