@@ -92,12 +92,15 @@ async fn lease_survives_both_followers_pausing_longer_than_ttl() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_survive_full_cluster_restart() -> Result<()> {
+    // The TTL also covers the acquires and the restart, which take several seconds on a busy machine.
+    const TTL_MS: u64 = 20_000;
+    const TTL: Duration = Duration::from_millis(TTL_MS);
     let mut run = TestRun::start("faults", "locks_survive_full_cluster_restart").await?;
     let client = Client::connect(ClientOptions::new(run.cluster.endpoints())).await?;
     let mut held = Vec::new();
     for number in 0..20 {
         let name = format!("kept-{number}");
-        let lock = client.lock(&name).own_lease().ttl(Duration::from_secs(6));
+        let lock = client.lock(&name).own_lease().ttl(TTL);
         if let leasehold_client::Acquisition::Acquired(acquired) = lock.acquire_raw(leasehold_client::Wait::Try).await?
         {
             held.push(acquired);
@@ -112,7 +115,7 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
     // The outage is longer than the TTL, but must not count against it.
     let killed_at = Moment::now();
     eventually(CLUSTER_TIMEOUT, "the outage is longer than the leases", || async {
-        (killed_at.elapsed() > Duration::from_secs(6)).then_some(())
+        (killed_at.elapsed() > TTL).then_some(())
     })
     .await?;
     for id in run.cluster.ids() {
@@ -132,7 +135,7 @@ async fn locks_survive_full_cluster_restart() -> Result<()> {
             grant.name,
             acquired.elapsed()
         );
-        ensure!((1..=6_000).contains(&holders[0].left_ms), "{}: {} ms left", grant.name, holders[0].left_ms);
+        ensure!((1..=TTL_MS).contains(&holders[0].left_ms), "{}: {} ms left", grant.name, holders[0].left_ms);
     }
     run.finish(&[C1, C2, C4, C6, C7, C9, C11]).await
 }
