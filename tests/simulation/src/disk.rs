@@ -147,6 +147,8 @@ struct DiskState {
     extra_latency: Duration,
     /// Added to the latency of the next sync only.
     spike: Duration,
+    /// Whether the sync that began last was delayed by `spike`.
+    is_last_sync_spike: bool,
     /// Ends the latency of the sync that is running.
     latency_end: CancellationToken,
     space: DiskSpace,
@@ -184,6 +186,7 @@ impl SimDisk {
             slowdown_factor: 1,
             extra_latency: Duration::ZERO,
             spike: Duration::ZERO,
+            is_last_sync_spike: false,
             latency_end: CancellationToken::new(),
             space: DiskSpace::Free,
             is_paused: false,
@@ -231,6 +234,12 @@ impl SimDisk {
 
     pub(super) fn delay_next_sync(&self, delay: Duration) {
         self.lock_state().spike = delay;
+    }
+
+    /// Returns true from `delay_next_sync` until the sync after the delayed one begins.
+    pub(super) fn has_spike(&self) -> bool {
+        let inner = self.lock_state();
+        !inner.spike.is_zero() || inner.is_last_sync_spike
     }
 
     /// Syncs of a full disk succeed until `use_up_preallocated_space` is called.
@@ -449,6 +458,7 @@ impl Wal for SimDisk {
             let (shortest, longest) = inner.options.sync_latency;
             let latency = inner.random.random_range(shortest.as_micros()..=longest.as_micros());
             let latency = Duration::from_micros(u64::try_from(latency).unwrap_or(0)) * inner.slowdown_factor;
+            inner.is_last_sync_spike = !inner.spike.is_zero();
             let latency = latency + inner.extra_latency + std::mem::take(&mut inner.spike);
             (latency, inner.unsynced_records.len(), inner.crash_generation)
         };

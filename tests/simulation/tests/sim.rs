@@ -414,6 +414,14 @@ fn spike_on_slow_storage_does_not_replace_the_leader() {
     assert!(cases["slow storage/spikes on the leader"].as_u64() > Some(0), "{cases}");
 }
 
+/// The leader's last spike waits for an earlier one, and ends 14 s after it was injected.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn slow_storage_counts_as_an_outage_until_its_last_spike_is_over() {
+    let cases = passing_cases("--seed 2701060103 --rounds 0 --ask none --once").unwrap();
+    assert!(cases["slow storage/spikes behind another"].as_u64() > Some(0), "{cases}");
+}
+
 /// Runs only rounds of these faults, on three nodes at one site.
 fn majority_cases(seed: u64, rounds: u64, without: &str) -> Result<Value> {
     let only_rounds =

@@ -45,14 +45,14 @@ impl PersistentFaultRun<'_, '_> {
         self.start_load();
         let spikes = self.draw_spikes(scenario);
         monitor.log(format_args!("slow storage: {sync:?} per sync, spikes {spikes:?}, {scenario:?}"));
-        // A spike begins with the next sync, which may follow the one that is running, and a second without any.
-        let calm_step = spikes.iter().map(|(step, _, spike)| step + (sync + *spike).as_millis() as u64 + 1_000).max();
 
         let (mut index, mut commits_afterward) = (self.applied_index(scenario), 0);
         let (mut committed_at, mut longest_gap, mut has_lost_leader) = (Moment::now(), Duration::ZERO, false);
         while commits_afterward < COMMITS_AFTERWARD && longest_gap <= GAP_MAX {
             self.apply_plain_raft_option(scenario);
             for (_, node, spike) in spikes.iter().filter(|(step, ..)| *step == self.run.step) {
+                let is_queued = self.run.env.nodes[node].disk.has_spike();
+                monitor.record_cases("slow storage/spikes behind another", is_queued.into());
                 self.run.env.with_disk(*node, |disk| disk.delay_next_sync(*spike - sync));
             }
             self.run.step()?;
@@ -60,7 +60,11 @@ impl PersistentFaultRun<'_, '_> {
             has_lost_leader |= monitor.leaders() != [scenario.leader];
             if std::mem::replace(&mut index, self.applied_index(scenario)) != index {
                 committed_at = Moment::now();
-                commits_afterward += usize::from(Some(self.run.step) >= calm_step);
+                // Only the disk knows when a spike is over: it begins with the next sync, which may wait for an earlier
+                // spike. One that outlasted the scenario would be a fault that the checker does not know of.
+                let (now, nodes) = (self.run.step, &self.run.env.nodes);
+                let is_calm = spikes.iter().all(|(step, node, _)| *step < now && !nodes[node].disk.has_spike());
+                commits_afterward += usize::from(is_calm);
             }
         }
         if longest_gap > GAP_MAX {
