@@ -28,6 +28,8 @@ const SPIKE_MS: Range<u64> = 5_500..9_000;
 const SPIKES: RangeInclusive<u64> = 1..=3;
 /// Shorter than a spike, so that they often overlap.
 const STEPS_BEFORE_SPIKE: Range<u64> = 1_000..5_000;
+/// Twice the time that all spikes need, one after another on the same disk.
+const SPIKE_STEPS_MAX: u64 = 60_000;
 /// The number of commits after the last spike that show that the cluster has recovered.
 const COMMITS_AFTERWARD: usize = 2;
 /// Long enough for several elections on these disks.
@@ -60,11 +62,17 @@ impl PersistentFaultRun<'_, '_> {
             has_lost_leader |= monitor.leaders() != [scenario.leader];
             if std::mem::replace(&mut index, self.applied_index(scenario)) != index {
                 committed_at = Moment::now();
-                // Only the disk knows when a spike is over: it begins with the next sync, which may wait for an earlier
-                // spike. One that outlasted the scenario would be a fault that the checker does not know of.
+                // The end of a spike cannot be computed: it begins with the next sync, which may wait for an earlier
+                // spike. If it outlasted the scenario, the checker would not count the rest of it as an outage.
                 let (now, nodes) = (self.run.step, &self.run.env.nodes);
-                let is_calm = spikes.iter().all(|(step, node, _)| *step < now && !nodes[node].disk.has_spike());
-                commits_afterward += usize::from(is_calm);
+                match spikes.iter().find(|(step, node, _)| *step >= now || nodes[node].disk.has_spike()) {
+                    None => commits_afterward += 1,
+                    Some((step, node, _)) if now > step + SPIKE_STEPS_MAX => {
+                        self.record_violation(&format!("node {node} has stopped syncing on slow storage"));
+                        return Ok(());
+                    }
+                    Some(_) => {}
+                }
             }
         }
         if longest_gap > GAP_MAX {
