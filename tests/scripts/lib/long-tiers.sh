@@ -105,8 +105,8 @@ done
 part java/all run_java_tests
 part advisories/all tests/run check/advisories
 part packages/all deploy/package/check --profile dev
-# Rust links for arm64 with another linker. The build also runs the binary, which fails unless it is static.
-part packages/arm64 python3 deploy/package --machine aarch64 --profile dev
+# Rust links for arm64 with another linker. The build also runs the binary under QEMU, where only a static one starts.
+part packages/arm64 python3 deploy/package --machine aarch64 --profile dev --out target/packages-arm64-dev
 part rustdoc/all optimized doc --locked --workspace --no-deps --config "build.rustdocflags=['-Dwarnings']"
 
 part portability/macos tests/run check/portability macos
