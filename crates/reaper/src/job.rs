@@ -61,8 +61,8 @@ impl RunningJob {
             return Vec::new();
         }
         // The successor starts before the last reading, so that a stop in this moment reaches at least one of the two.
-        // If it reaches both, it is reported twice. The same signal, sent to the wrapper alone within the next second,
-        // is then not forwarded. That is the lesser harm, because the command has just received it.
+        // A signal that reaches both is reported twice. The same signal, sent to the wrapper alone within the next
+        // second, is then not forwarded. That is the lesser harm, because the command has just received it.
         let successor = Witness::start();
         let events = self.witnessed_signals();
         self.stop_witness();

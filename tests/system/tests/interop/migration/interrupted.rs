@@ -13,7 +13,7 @@ use crate::contention::WORKLOAD_TIMEOUT;
 use crate::redis_clients::options_with_redis;
 
 const LOCKS: usize = 10_000;
-/// The latency to the target in an interrupted copy, which needs several round trips.
+/// The added latency to a node or to Redis, which leaves time to interrupt a command between its round trips.
 const ROUND_TRIP: Duration = Duration::from_millis(400);
 const TTL_MS_MIN: u64 = 3_000_000;
 /// Odd locks are strings, and even ones are hashes with a hold count of 2. `ARGV` is the key prefix and the count.
