@@ -278,7 +278,7 @@ fn approval_counts_for_its_whole_time() {
     let distant = format!("--voters 5 --round-trip 300 --backlog none --ask can-stop-wait {NO_RANDOM_FAULTS} --once");
     for (args, case) in [
         (format!("--seed 796 {SHORT_RUN}"), "can-stop-wait no"),
-        (format!("--seed 4 {distant}"), "no near the end of an approval"),
+        (format!("--seed 6 {distant}"), "no near the end of an approval"),
     ] {
         let cases = passing_cases(&args).unwrap();
         for case in ["can-stop-wait yes", case] {
