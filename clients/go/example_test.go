@@ -51,8 +51,7 @@ func ExampleLocks_Acquire_several() {
 
 func ExampleLocks_TryAcquire() {
 	lock, err := locks.TryAcquire(ctx, "orders")
-	var held *leasehold.HeldError
-	if errors.As(err, &held) {
+	if held, ok := errors.AsType[*leasehold.HeldError](err); ok {
 		fmt.Println(held.Holders, held.Waiters)
 		return
 	}

@@ -1,4 +1,4 @@
 // deploy/release/set-repository sets the module path, here and in every import.
 module leasehold
 
-go 1.21
+go 1.27

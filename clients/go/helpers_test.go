@@ -25,7 +25,7 @@ import (
 const testTimeout = 30 * time.Second
 
 // modulePath depends on where the repository is hosted.
-var modulePath = reflect.TypeOf((*Locks)(nil)).Elem().PkgPath()
+var modulePath = reflect.TypeFor[Locks]().PkgPath()
 
 func TestMain(m *testing.M) {
 	status := m.Run()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"strings"
 	"time"
@@ -50,7 +49,7 @@ func newWithClock(config Config, now func() time.Duration) *Locks {
 	}
 	l := &Locks{config: config, now: now, log: config.Logger}
 	if l.log == nil {
-		l.log = slog.New(slog.NewTextHandler(io.Discard, &slog.HandlerOptions{Level: slog.Level(127)}))
+		l.log = slog.New(slog.DiscardHandler)
 	}
 	if config.OnLock != nil {
 		l.reporter = &reporter{hook: config.OnLock, log: l.log}
@@ -129,11 +128,11 @@ func (l *Locks) acquire(ctx context.Context, spec *acquireSpec) (*Lock, error) {
 		if err == nil {
 			return lock, nil
 		}
-		if rejected := (*RejectedError)(nil); errors.Is(err, ErrHeld) || errors.As(err, &rejected) {
+		if _, isRejected := errors.AsType[*RejectedError](err); isRejected || errors.Is(err, ErrHeld) {
 			h.WaitUntilDone(context.Background(), cancelTimeout) // let the release finish, in case the program exits next
 		}
 		// The hold expired before it could be returned, for example during a suspend. Queue again with a new one.
-		if lost := (*LostError)(nil); errors.As(err, &lost) && (lost.Reason == "expired" || lost.Reason == "unknown") {
+		if lost, ok := errors.AsType[*LostError](err); ok && (lost.Reason == "expired" || lost.Reason == "unknown") {
 			continue
 		}
 		return nil, err

@@ -1,5 +1,5 @@
 module leasehold.test/contend
 
-go 1.26.0
+go 1.27
 
-require golang.org/x/sys v0.48.0
+require golang.org/x/sys v0.51.0

@@ -1,12 +1,12 @@
 module leasehold.test/redsync
 
-go 1.26.0
+go 1.27
 
 replace leasehold.test/contend => ../contend
 
 require (
-	github.com/bsm/redislock v0.9.4
-	github.com/go-redsync/redsync/v4 v4.18.1
+	github.com/bsm/redislock v0.10.0
+	github.com/go-redsync/redsync/v4 v4.18.2
 	github.com/redis/go-redis/v9 v9.24.1
 	leasehold.test/contend v0.0.0
 )
@@ -14,5 +14,5 @@ require (
 require (
 	github.com/cespare/xxhash/v2 v2.3.0 // indirect
 	go.uber.org/atomic v1.12.0 // indirect
-	golang.org/x/sys v0.50.0 // indirect
+	golang.org/x/sys v0.51.0 // indirect
 )

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -25,9 +26,14 @@ func redislockBehaviours(client *redis.Client, address string, protocol int) {
 		holder, owner := contend.HolderOf(name), lock.Token()+lock.Metadata()
 		contend.Check(holder != nil && holder.Owner == owner, "the native API shows %v, not %q", holder, owner)
 	}
-	again, err := locker.Obtain(ctx, name, 10*time.Second, &redislock.Options{Token: lock.Token(), Metadata: lock.Metadata()})
-	contend.Check(err == nil, "who has the token obtains it again: %v", err)
-	left, err := again.TTL(ctx)
+	_, err = locker.Obtain(ctx, name, 10*time.Second, &redislock.Options{Token: lock.Token(), Metadata: lock.Metadata()})
+	if contend.NativeAPI() {
+		// The script runs MSET before PEXPIRE, and a node rejects a write that removes the TTL of a held lock.
+		contend.Check(err != nil && strings.Contains(err.Error(), "its TTL can be set, but not removed"), "obtaining again returned %v", err)
+	} else {
+		contend.Check(err == nil, "the holder obtains it again: %v", err)
+	}
+	left, err := lock.TTL(ctx)
 	contend.Check(err == nil && contend.Within(5*time.Second, left, 10*time.Second), "%v are left, %v", left, err)
 	err = lock.Refresh(ctx, 30*time.Second, nil)
 	contend.Check(err == nil, "the holder refreshes: %v", err)
@@ -45,5 +51,5 @@ func redislockBehaviours(client *redis.Client, address string, protocol int) {
 	contend.Check(err == nil, "a lock that ran out is obtained: %v", err)
 	contend.Check(errors.Is(short.Release(ctx), redislock.ErrLockNotHeld), "what ran out is not released")
 	contend.Check(next.Release(ctx) == nil, "the holder releases")
-	fmt.Printf("redislock RESP%d %s: obtained, obtained again, refreshed, released, run out\n", protocol, address)
+	fmt.Printf("redislock RESP%d %s: obtained, refreshed, released, run out\n", protocol, address)
 }

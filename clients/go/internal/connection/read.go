@@ -244,10 +244,8 @@ func Sleep(ctx context.Context, duration time.Duration) {
 	if duration <= 0 {
 		return
 	}
-	timer := time.NewTimer(duration)
-	defer timer.Stop()
 	select {
-	case <-timer.C:
+	case <-time.After(duration):
 	case <-ctx.Done():
 	}
 }

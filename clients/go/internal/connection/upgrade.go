@@ -21,9 +21,7 @@ var errUnauthorized = errors.New("the node rejected the access token")
 // upgrade performs the WebSocket opening handshake (RFC 6455) and returns the connection.
 func (a *Address) upgrade(ctx context.Context, token string) (io.ReadWriteCloser, error) {
 	nonce := make([]byte, 16)
-	if _, err := rand.Read(nonce); err != nil {
-		return nil, err
-	}
+	rand.Read(nonce)
 	key := base64.StdEncoding.EncodeToString(nonce)
 	r, err := a.Host.newRequest(ctx, http.MethodGet, connectPath, token, nil)
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"bufio"
 	"context"
 	"fmt"
-	"io"
 	"log/slog"
 	"net/url"
 	"os"
@@ -52,7 +51,7 @@ func TestWriteDelaysAreLiftedAfterCancelOrRelease(t *testing.T) {
 	token, _ := connection.NewToken("", "")
 	transport := connection.New([]*url.URL{startNode(t)}, nil, token, now)
 	defer transport.Close()
-	client := hold.NewClient(transport, now, slog.New(slog.NewTextHandler(io.Discard, nil)), nil)
+	client := hold.NewClient(transport, now, slog.New(slog.DiscardHandler), nil)
 	cycle := func(i int, timeout time.Duration) {
 		params := connection.Params{Locks: []connection.Lock{{Name: fmt.Sprint(i % 16)}}, TTL: time.Minute}
 		h := client.Start(nil, &params, true, now(), selection.Never)
@@ -70,12 +69,8 @@ func TestWriteDelaysAreLiftedAfterCancelOrRelease(t *testing.T) {
 		cycle(0, time.Minute)
 	}
 	var all sync.WaitGroup
-	for i := 0; i < 64; i++ {
-		all.Add(1)
-		go func(i int) {
-			defer all.Done()
-			cycle(i, time.Duration(i)*time.Millisecond)
-		}(i)
+	for i := range 64 {
+		all.Go(func() { cycle(i, time.Duration(i)*time.Millisecond) })
 	}
 	all.Wait()
 	for deadline := time.Now().Add(10 * time.Second); transport.WriteDelays() != 0; time.Sleep(time.Millisecond) {

@@ -42,9 +42,7 @@ func NewClient(transport *connection.Transport, now func() time.Duration, log *s
 // Start starts a hold that stops waiting at deadline. It returns nil if the client is closed.
 func (c *Client) Start(names []string, params *connection.Params, mayQueue bool, now, deadline time.Duration) *Hold {
 	var random [16]byte
-	if _, err := rand.Read(random[:]); err != nil {
-		panic(err) // hold IDs must be unique, which requires randomness
-	}
+	rand.Read(random[:])
 	var id [32]byte
 	hex.Encode(id[:], random[:])
 	route := c.transport.Route()

@@ -1,6 +1,7 @@
 package hold
 
 import (
+	"cmp"
 	"net/http"
 	"slices"
 	"time"
@@ -351,10 +352,10 @@ func (m *stateMachine) onHoldResponse(r *request, resp connection.Response, now 
 		m.recordSuccess(r)
 	case resp.State == "lost":
 		m.response = resp
-		m.terminate(Lost, valueOr(resp.Reason, "unknown"), now, false)
+		m.terminate(Lost, cmp.Or(resp.Reason, "unknown"), now, false)
 	case resp.State == "refused" && m.state == Waiting:
 		m.response = resp
-		m.terminate(Refused, valueOr(resp.Reason, "held"), now, m.holdAttempts > 1)
+		m.terminate(Refused, cmp.Or(resp.Reason, "held"), now, m.holdAttempts > 1)
 	default:
 		return false
 	}
@@ -448,11 +449,4 @@ func (m *stateMachine) terminate(state State, reason string, now time.Duration, 
 
 func (m *stateMachine) finish() {
 	m.isDone, m.inFlight, m.current = true, nil, nil
-}
-
-func valueOr(value, fallback string) string {
-	if value == "" {
-		return fallback
-	}
-	return value
 }

@@ -162,7 +162,6 @@ func TestStateMachinePassesSharedVectors(t *testing.T) {
 		t.Fatalf("no test vectors in %s", vectorsDir)
 	}
 	for _, script := range scripts {
-		script := script
 		t.Run(filepath.Base(script), func(t *testing.T) {
 			text, err := os.ReadFile(script)
 			if err != nil {

@@ -1,6 +1,6 @@
 module driver
 
-go 1.21
+go 1.27
 
 require leasehold v0.0.0
 

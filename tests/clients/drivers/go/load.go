@@ -67,7 +67,7 @@ func (h *handle) load(words []string) {
 	}
 	var running sync.WaitGroup
 	running.Add(callers)
-	for caller := 0; caller < callers; caller++ {
+	for caller := range callers {
 		go func(client loadClient, callerPrefix string) {
 			defer running.Done()
 			cycle, closeCaller := client.newCaller()

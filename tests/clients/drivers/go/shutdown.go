@@ -66,9 +66,7 @@ func (h *handle) lead(locks *leasehold.Locks, name string, hasHook bool) {
 			report(h.name, "hook-ended", err)
 		})
 	}
-	orderly.work.Add(1)
-	go func() {
-		defer orderly.work.Done()
+	orderly.work.Go(func() {
 		err := locks.Do(h.ctx, name, func(ctx context.Context) error {
 			h.reportHeld(leasehold.FromContext(ctx))
 			<-ctx.Done()
@@ -78,7 +76,7 @@ func (h *handle) lead(locks *leasehold.Locks, name string, hasHook bool) {
 		if err != nil && !hasHook {
 			h.reportError(err)
 		}
-	}()
+	})
 }
 
 func (h *handle) spawn(locks *leasehold.Locks, name string, ttl time.Duration, file string) {
@@ -101,14 +99,12 @@ func (h *handle) delegate(locks *leasehold.Locks, name string, ttl time.Duration
 
 func (h *handle) startWorker(file string) <-chan struct{} {
 	done := make(chan struct{})
-	orderly.work.Add(1)
-	go func() {
-		defer orderly.work.Done()
+	orderly.work.Go(func() {
 		defer close(done)
 		for _, err := os.Stat(file); err != nil; _, err = os.Stat(file) {
 			time.Sleep(pollInterval)
 		}
 		report(h.name, "worked", "")
-	}()
+	})
 	return done
 }
