@@ -59,7 +59,7 @@ async function withLock(name, work) {
     return await work({ token: request.token, isHeld, signal: loss.signal });
   } finally {
     deadline = Number.NEGATIVE_INFINITY;
-    for (const end = clock() + TTL; clock() < end; ) if (await post("/v1/release", { id: request.id })) break;
+    for (const end = clock() + TTL; clock() < end;) if (await post("/v1/release", { id: request.id })) break;
   }
 }
 

@@ -4,10 +4,8 @@ import { execFileSync, execSync } from "node:child_process";
 import { copyFileSync, existsSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { dirname, join } from "node:path";
-import { fileURLToPath } from "node:url";
 
-const here = dirname(fileURLToPath(import.meta.url));
-process.chdir(here);
+process.chdir(import.meta.dirname);
 // `npm install DIRECTORY` runs this script without installing the compiler first.
 if (!existsSync("node_modules/typescript")) {
   execSync("npm ci --prefix . --include=dev --global=false --ignore-scripts --no-audit --no-fund", { stdio: "inherit" });

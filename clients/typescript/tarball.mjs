@@ -4,10 +4,9 @@
 import { execSync } from "node:child_process";
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
-import { dirname, join, resolve } from "node:path";
-import { fileURLToPath } from "node:url";
+import { join, resolve } from "node:path";
 
-const here = dirname(fileURLToPath(import.meta.url));
+const here = import.meta.dirname;
 const { scripts: _scripts, devDependencies: _tools, ...manifest } = JSON.parse(readFileSync(join(here, "package.json"), "utf8"));
 const staged = mkdtempSync(join(tmpdir(), "leasehold-tarball-"));
 try {

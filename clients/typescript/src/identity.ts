@@ -1,5 +1,3 @@
-import { importBuiltin } from "./common/builtin.js";
-
 const ID_DIGITS = 32;
 /** Random bytes are fetched in batches of this size, because each call takes microseconds. */
 const RANDOM_BYTES = 1024;
@@ -15,16 +13,14 @@ export interface Identity {
   randomId(): string;
 }
 
-export async function createIdentity(): Promise<Identity> {
-  // Node.js 18 has no global `crypto`.
-  const source = globalThis.crypto ?? (await importBuiltin("crypto")).webcrypto;
+export function createIdentity(): Identity {
   let [digits, used] = ["", 0];
   const randomId = () => {
-    if (used === digits.length) [digits, used] = [toHex(source.getRandomValues(new Uint8Array(RANDOM_BYTES))), 0];
+    if (used === digits.length) [digits, used] = [toHex(crypto.getRandomValues(new Uint8Array(RANDOM_BYTES))), 0];
     used += ID_DIGITS;
     return digits.slice(used - ID_DIGITS, used);
   };
-  return { client: randomId(), owner: await defaultOwner(), randomId };
+  return { client: randomId(), owner: defaultOwner(), randomId };
 }
 
 function toHex(bytes: Uint8Array): string {
@@ -33,10 +29,10 @@ function toHex(bytes: Uint8Array): string {
   return digits;
 }
 
-async function defaultOwner(): Promise<string | undefined> {
+function defaultOwner(): string | undefined {
   // Deno would prompt the user for permissions.
   if (!globalThis.process?.versions?.node || "Deno" in globalThis) return undefined;
-  const { hostname, userInfo } = await importBuiltin("os");
+  const { hostname, userInfo } = process.getBuiltinModule("node:os");
   return `${currentUserName(userInfo)}@${hostname()}:${process.pid}`;
 }
 

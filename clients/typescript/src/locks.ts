@@ -67,7 +67,6 @@ export class Locks extends BaseLocker implements LockClient {
   readonly #releases = new PendingReleases();
   readonly #settings: Settings | undefined;
   #components: Components | undefined;
-  #setup: Promise<Components> | undefined;
 
   /** Creates a client. A string is shorthand for `{ nodes }`. */
   constructor(options?: LocksOptions | string);
@@ -91,7 +90,7 @@ export class Locks extends BaseLocker implements LockClient {
     const reporter = this.#onLock && new LockReporter(this.#onLock, names);
     try {
       signal?.throwIfAborted();
-      const components = this.#components ?? (await this.#setUp());
+      const components = this.#setUp();
       for (;;) {
         while (this.#releases.blocker(names, options.actor)) await this.#releases.wait(names, options);
         if (!isTimeout(signal)) signal?.throwIfAborted();
@@ -129,12 +128,12 @@ export class Locks extends BaseLocker implements LockClient {
   }
 
   async get(name: string, { signal }: ReadOptions = {}): Promise<LockInfo> {
-    const reader = await this.#reader();
+    const { reader } = this.#setUp();
     return parseLockInfo(await reader.read("lock", { name }, signal));
   }
 
   async list(prefix = "", { signal }: ReadOptions = {}): Promise<LockInfo[]> {
-    const reader = await this.#reader();
+    const { reader } = this.#setUp();
     const found: LockInfo[] = [];
     let pageToken: string | undefined;
     do {
@@ -146,22 +145,22 @@ export class Locks extends BaseLocker implements LockClient {
   }
 
   async leader(name: string, { signal }: ReadOptions = {}): Promise<Holder | null> {
-    const reader = await this.#reader();
+    const { reader } = this.#setUp();
     return parseLeader(await reader.read("lock", { name }, signal));
   }
 
   async watch(name: string, { signal }: ReadOptions = {}): Promise<Watch<LockEvent>> {
     // Without a name, the node would watch the whole namespace.
     if (!name) throw new TypeError(`${JSON.stringify(name)} is not a valid lock name; use watchPrefix to watch several locks`);
-    return watchEvents(await this.#reader(), { name }, signal);
+    return watchEvents(this.#setUp().reader, { name }, signal);
   }
 
   async watchPrefix(prefix: string, { signal }: ReadOptions = {}): Promise<Watch<LockEvent>> {
-    return watchEvents(await this.#reader(), { prefix }, signal);
+    return watchEvents(this.#setUp().reader, { prefix }, signal);
   }
 
   async watchLeader(name: string, { signal }: ReadOptions = {}): Promise<Watch<Holder | null>> {
-    return watchLeader(await this.#reader(), name, signal);
+    return watchLeader(this.#setUp().reader, name, signal);
   }
 
   async close(): Promise<void> {
@@ -174,25 +173,18 @@ export class Locks extends BaseLocker implements LockClient {
     return this.close();
   }
 
-  async #reader(): Promise<Reader> {
-    return (this.#components ?? (await this.#setUp())).reader;
-  }
-
-  /** Initializes the client. A failure is not cached, because a missing file may appear later. */
-  async #setUp(): Promise<Components> {
-    this.#setup ??= createComponents(this.#settings ?? resolveSettings({}), this.#onWait, this.#overrides).finally(() => {
-      this.#setup = undefined;
-    });
-    const components = await this.#setup;
-    this.#components ??= components;
+  /** Initializes the client on first use. A failure is not cached, because a missing file may appear later. */
+  #setUp(): Components {
+    this.#components ??= createComponents(this.#settings ?? resolveSettings({}), this.#onWait, this.#overrides);
     return this.#components;
   }
 }
 
-async function createComponents(settings: Settings, onWait: LocksOptions["onWait"], overrides: Overrides): Promise<Components> {
+function createComponents(settings: Settings, onWait: LocksOptions["onWait"], overrides: Overrides): Components {
   const { network, held = new MultiMap<Renewer>() } = overrides;
   const clock = new Clock();
-  const [identity, transport] = await Promise.all([createIdentity(), Transport.create(settings, clock, network)]);
+  const identity = createIdentity();
+  const transport = Transport.create(settings, clock, network);
   const actors = new Actors(identity.client, identity.randomId);
   const waitReporter = new WaitReporter(transport, settings.namespace, onWait);
   const reader = new Reader(transport, settings.namespace);

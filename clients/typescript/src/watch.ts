@@ -33,7 +33,7 @@ export async function watchLeader(reader: Reader, name: string, signal: AbortSig
 
 /** Polls only when the consumer needs the next event, so at most one response is buffered. */
 async function* eventsAfter(reader: Reader, selector: Selector, start: string, signal: AbortSignal): AsyncGenerator<LockEvent> {
-  for (let revision = start; ; ) {
+  for (let revision = start; ;) {
     try {
       const response = await reader.poll(selector, revision, signal);
       revision = String(response.revision);

@@ -55,7 +55,7 @@ test("an abort caused by lock loss is rethrown as LockLostError", async () => {
 test("expiry is detected synchronously after the event loop was blocked", async () => {
   const lock = await new FakeLocks().acquire("orders", { ttlMs: 300 });
   const aborted = once(lock.signal, "abort");
-  for (const end = performance.now() + 301; performance.now() < end; );
+  for (const end = performance.now() + 301; performance.now() < end;);
   assert.throws(() => lock.signal.throwIfAborted(), { name: "LockLostError", reason: "expired" });
   await aborted;
 });

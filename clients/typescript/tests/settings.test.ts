@@ -54,7 +54,7 @@ test("the ca and token options apply to the upgrade and to plain requests", asyn
   for (const call of ["connect", "hold"]) assert(requests.includes(`/v1/${call} Bearer t`), requests.join());
 });
 
-test("an endless token or CA file is rejected", async () => {
-  const readFile = await createReader({ file: "/dev/zero", variable: "LEASEHOLD_TLS_CA" });
+test("an endless token or CA file is rejected", () => {
+  const readFile = createReader({ file: "/dev/zero", variable: "LEASEHOLD_TLS_CA" });
   assert.throws(readFile, /cannot read LEASEHOLD_TLS_CA: \/dev\/zero is larger than 16 MiB/);
 });

@@ -49,8 +49,8 @@ test("a webpack bundle takes a lock", NEEDS_NODE, async (context) => {
       });
     }
   }
-  await context.test("without the `module` condition", { skip: !process.getBuiltinModule }, async () => {
-    await bundle({ output, resolve: { conditionNames: ["require", "node"] } });
+  await context.test("without the `module` condition", async () => {
+    assert.deepEqual(await bundle({ output, resolve: { conditionNames: ["require", "node"] } }), []);
     await requireHeld();
   });
 });

@@ -1,7 +1,6 @@
 import type { Agent, ClientRequest } from "node:http";
 import type { RequestOptions } from "node:https";
 
-import { importBuiltin } from "../common/builtin.js";
 import { parseFields } from "../common/fields.js";
 import { IDLE_MS, LONG_POLLS_MAX } from "../selection/constants.js";
 import { failureOfError } from "./failure.js";
@@ -20,15 +19,13 @@ function flushAll(): void {
 }
 
 /** Creates a {@link Network} based on the Node.js modules, which unlike `fetch` accept a custom CA and an IP address to dial. */
-export async function createNodeNetwork(ca: string | undefined): Promise<Network> {
-  const modules = [
-    importBuiltin("http"),
-    importBuiltin("https"),
-    importBuiltin("dns"),
-    importBuiltin("crypto"),
-    importBuiltin("timers"),
-  ] as const;
-  const [http, https, { lookup }, crypto, { setImmediate }] = await Promise.all(modules);
+export function createNodeNetwork(ca: string | undefined): Network {
+  // Browser bundlers would try to resolve an `import` of these modules.
+  const http = process.getBuiltinModule("node:http");
+  const https = process.getBuiltinModule("node:https");
+  const crypto = process.getBuiltinModule("node:crypto");
+  const { lookup } = process.getBuiltinModule("node:dns/promises");
+  const { setImmediate } = process.getBuiltinModule("node:timers");
   const limits = { keepAlive: true, timeout: IDLE_MS, maxSockets: CONNECTIONS_MAX, maxFreeSockets: IDLE_CONNECTIONS_MAX };
   const pools = new WeakMap<Target, { holds: Agent; reads: Agent }>();
   const poolsOf = (target: Target, { Agent }: typeof http | typeof https) => {

@@ -11,8 +11,7 @@ const ACCEPT_SUFFIX = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 const [NORMAL_CLOSURE, POLICY_VIOLATION] = [1000, 1008];
 
 /**
- * A minimal WebSocket client. Node.js has none before version 22, and the built-in one accepts neither a custom CA nor an IP address to
- * dial.
+ * A minimal WebSocket client. The one built into Node.js accepts neither a custom CA nor an IP address to dial.
  *
  * The package `ws` fails webpack.test.ts. If it is bundled, an application's build warns that ws's optional native modules are missing.
  * If it is hidden from the bundler, the bundle cannot load it.

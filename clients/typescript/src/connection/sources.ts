@@ -1,5 +1,3 @@
-import { importBuiltin } from "../common/builtin.js";
-
 /** Limits a token or CA file, because a wrong path may name a database or /dev/zero. */
 const FILE_BYTES_MAX = 16 << 20;
 const CHUNK_BYTES = 64 << 10;
@@ -8,12 +6,11 @@ const CHUNK_BYTES = 64 << 10;
 export type Source = { readonly text: string } | { readonly file: string; readonly variable: string };
 
 /** Returns a function that reads the source's current value, and throws a `TypeError` if the file cannot be read. */
-export async function createReader(source: Source): Promise<() => string> {
+export function createReader(source: Source): () => string {
   if ("text" in source) return () => source.text;
-  const fs = await importBuiltin("fs");
   return () => {
     try {
-      const text = readText(fs, source.file);
+      const text = readText(source.file);
       // UTF-16 has zero bytes.
       if (text.includes("\0")) throw new Error(`${source.file} is not UTF-8 text: save it as UTF-8`);
       return text;
@@ -24,12 +21,13 @@ export async function createReader(source: Source): Promise<() => string> {
 }
 
 /** Reads a file, pipe or device as UTF-8, without a byte order mark. */
-function readText(fs: typeof import("node:fs"), path: string): string {
+function readText(path: string): string {
+  const fs = process.getBuiltinModule("node:fs");
   const descriptor = fs.openSync(path, "r");
   try {
     const [chunk, decoder] = [new Uint8Array(CHUNK_BYTES), new TextDecoder()];
     let text = "";
-    for (let total = 0; total <= FILE_BYTES_MAX; ) {
+    for (let total = 0; total <= FILE_BYTES_MAX;) {
       const count = fs.readSync(descriptor, chunk);
       text += decoder.decode(chunk.subarray(0, count), { stream: count > 0 });
       if (count === 0) return text;

@@ -29,10 +29,10 @@ export class Transport implements AddressContext {
   readonly #hosts: readonly Host[];
   #nextLookupAt = 0;
 
-  /** Rejects if the CA file or the token file cannot be used. */
-  static async create({ nodes, ca, token }: TransportSettings, clock: Clock, network?: Network): Promise<Transport> {
-    const accessToken = new AccessToken(token && (await createReader(token)));
-    network ??= ca === undefined && !IS_NODE ? createWebNetwork() : await createNodeNetwork(ca && (await createReader(ca))());
+  /** Throws if the CA file or the token file cannot be used. */
+  static create({ nodes, ca, token }: TransportSettings, clock: Clock, network?: Network): Transport {
+    const accessToken = new AccessToken(token && createReader(token));
+    network ??= ca === undefined && !IS_NODE ? createWebNetwork() : createNodeNetwork(ca && createReader(ca)());
     return new Transport(nodes, network, accessToken, clock);
   }
 
