@@ -1,12 +1,5 @@
-import java.net.URI;
-import java.net.http.*;
-import java.time.Duration;
-import java.util.*;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.atomic.AtomicLong;
-import java.util.concurrent.locks.LockSupport;
-import java.util.function.*;
-import java.util.regex.Pattern;
+import module java.base;
+import module java.net.http;
 
 /** A minimal lock client that uses only the standard library and follows the steps in docs/reference/http.md. */
 class Smallest {
@@ -25,10 +18,10 @@ class Smallest {
 
     /** Returns the response body. On failure, switches to the next node and returns "" so that the caller retries. */
     static String post(String path, String body, CompletableFuture<?> abort) {
-        var request = HttpRequest.newBuilder(URI.create("http://" + NODES.get(0) + path)).timeout(Duration.ofSeconds(5));
+        var request = HttpRequest.newBuilder(URI.create("http://" + NODES.getFirst() + path)).timeout(Duration.ofSeconds(5));
         var pending = CLIENT.sendAsync(request.POST(HttpRequest.BodyPublishers.ofString(body)).build(), HttpResponse.BodyHandlers.ofString());
-        CompletableFuture.anyOf(pending, abort).exceptionally(error -> null).join();
-        var response = pending.exceptionally(error -> null).getNow(null);
+        CompletableFuture.anyOf(pending, abort).exceptionally(_ -> null).join();
+        var response = pending.exceptionally(_ -> null).getNow(null);
         if (response != null && FINAL_STATUSES.contains(response.statusCode()) && response.body().startsWith("{")) return response.body();
         Collections.rotate(NODES, -1);
         LockSupport.parkNanos(100_000_000);
@@ -65,7 +58,7 @@ class Smallest {
         working.join(); // propagates any exception from `work`
     }
 
-    public static void main(String[] arguments) {
-        withLock("orders", (token, isHeld) -> System.out.println("working under fencing token " + token));
+    void main() {
+        withLock("orders", (token, isHeld) -> IO.println("working under fencing token " + token));
     }
 }

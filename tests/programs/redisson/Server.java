@@ -27,6 +27,6 @@ record Server(List<String> addresses) {
 
     /** The hash field that Redisson uses for the current thread. */
     static String owner(RedissonClient client) {
-        return client.getId() + ":" + Thread.currentThread().getId();
+        return client.getId() + ":" + Thread.currentThread().threadId();
     }
 }

@@ -310,18 +310,15 @@ final class Handle {
     }
 
     private static String kindOf(Throwable error) {
-        if (error instanceof LockNotAcquiredException) {
-            return error.getMessage().contains("would deadlock") ? "deadlock" : "busy";
-        } else if (error instanceof LockLostException lost) {
-            return lost.loss().reason() == Loss.Reason.RELEASED ? "closed" : "lost";
-        } else if (error instanceof InterruptedException) {
-            return "cancelled";
-        } else if (error instanceof IllegalStateException && error.getMessage().contains("is closed")) {
-            return "closed";
-        } else if (error instanceof ClusterUnavailableException) {
-            return "unavailable";
-        }
-        return error instanceof RequestRejectedException ? "rejected" : "error";
+        return switch (error) {
+            case LockNotAcquiredException _ -> error.getMessage().contains("would deadlock") ? "deadlock" : "busy";
+            case LockLostException lost -> lost.loss().reason() == Loss.Reason.RELEASED ? "closed" : "lost";
+            case InterruptedException _ -> "cancelled";
+            case IllegalStateException _ when error.getMessage().contains("is closed") -> "closed";
+            case ClusterUnavailableException _ -> "unavailable";
+            case RequestRejectedException _ -> "rejected";
+            case null, default -> "error";
+        };
     }
 
     void report(String event, Object text) {

@@ -107,7 +107,7 @@ final class Outcomes {
             message = name + " is held by "
                     + holders.stream().map(LockHolder::owner).collect(Collectors.joining(", "));
         } else if (minHoldLeftMs > 0) {
-            message = name + " is reserved for another " + (minHoldLeftMs + 999) / 1000 + " s (minimum hold)";
+            message = name + " is reserved for another " + Math.ceilDiv(minHoldLeftMs, 1000) + " s (minimum hold)";
         } else if (delay.isZero()) {
             message = name + " is not available";
         } else {

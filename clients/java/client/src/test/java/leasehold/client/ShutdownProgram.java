@@ -112,8 +112,7 @@ final class ShutdownProgram {
                 runForever();
             }
             case "endless-virtual-thread" -> {
-                Runnable work = ShutdownProgram::runForever;
-                Thread.class.getMethod("startVirtualThread", Runnable.class).invoke(null, work);
+                Thread.startVirtualThread(ShutdownProgram::runForever);
                 // An idle carrier thread ends after 30 s. From then on, no platform thread reveals the work.
                 Conditions.waitUntil(() ->
                         Thread.getAllStackTraces().keySet().stream().noneMatch(ForkJoinWorkerThread.class::isInstance));

@@ -15,8 +15,6 @@ import java.util.UUID;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
-import org.junit.jupiter.api.condition.EnabledForJreRange;
-import org.junit.jupiter.api.condition.JRE;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
@@ -128,7 +126,6 @@ class ShutdownTest {
 
     @Test
     @Timeout(120)
-    @EnabledForJreRange(min = JRE.JAVA_21)
     void lockIsLeftToExpireUnderVirtualThreadWithoutCarrier() throws Exception {
         start("endless-virtual-thread");
         assertEquals(0, program.waitFor());

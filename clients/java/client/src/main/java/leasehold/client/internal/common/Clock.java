@@ -45,7 +45,7 @@ public final class Clock {
 
     /** Converts a duration to nanoseconds, clamped to the range from 0 to {@link #NEVER}. */
     public static long clampedNanos(Duration duration) {
-        return Math.max(Math.min(TimeUnit.NANOSECONDS.convert(duration), NEVER), 0);
+        return Math.clamp(TimeUnit.NANOSECONDS.convert(duration), 0, NEVER);
     }
 
     public long now() {

@@ -210,7 +210,7 @@ public final class MemoryTable {
                     return true;
                 }
             }
-            path.remove(path.size() - 1);
+            path.removeLast();
         }
         return false;
     }

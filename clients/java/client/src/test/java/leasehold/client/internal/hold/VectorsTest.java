@@ -116,7 +116,7 @@ class VectorsTest {
 
         private void assertRequest(Map<String, Object> arguments) {
             assertFalse(unmatched.isEmpty(), "expected a request");
-            var request = unmatched.remove(0);
+            var request = unmatched.removeFirst();
             matched.add(request);
             unanswered.add(request);
             var body = new HashMap<String, Object>();
@@ -133,7 +133,7 @@ class VectorsTest {
                             .filter(request ->
                                     send.equals(String.valueOf(request.body().get("send"))))
                             .toList();
-            var request = candidates.get(candidates.size() - 1);
+            var request = candidates.getLast();
             unanswered.remove(request);
             if (arguments.get("failed") instanceof String message) {
                 hold.onFailure(request, message.equals("silence"), clock.now());
