@@ -136,7 +136,7 @@ class ExitTest(unittest.TestCase):
         self.assertIn("the program is exiting", run_program(PRELUDE + QUEUED_THREAD_PROGRAM, self.address, self.name).stderr)
         self.assertTrue(self.is_free())
 
-    @unittest.skipIf(not hasattr(os, "fork") or sys.version_info[:2] == (3, 12), "this Python cannot fork in an exit handler")
+    @unittest.skipUnless(hasattr(os, "fork"), "requires os.fork")
     def test_child_that_is_forked_during_the_exit_releases_nothing(self) -> None:
         run_program(PRELUDE + FORK_PROGRAM + DAEMON_PROGRAM, self.address, self.name)
         self.assertFalse(self.is_free())

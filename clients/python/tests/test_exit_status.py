@@ -143,7 +143,7 @@ class ExitStatusTest(unittest.TestCase):
         self.assertRaises(asyncio.TimeoutError, asyncio.run, run(lambda: asyncio.wait_for(asyncio.Event().wait(), 0.001)))
         self.assertEqual(self.last_status(), 1)
         self.assertRaises(asyncio.CancelledError, asyncio.run, run(await_cancelled_future))
-        self.assertEqual(self.last_status(), 1 if sys.version_info >= (3, 11) else None)
+        self.assertEqual(self.last_status(), 1)
 
     def test_leader_that_the_exit_stops_fails_only_with_its_own_error(self):
         for ending, status in (("pass", 0), ("lock.check()", None), ("1 / 0", 1)):

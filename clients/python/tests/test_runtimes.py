@@ -5,7 +5,6 @@ import copy
 import importlib.util
 import os
 import pickle
-import sys
 import time
 import unittest
 from types import SimpleNamespace
@@ -74,7 +73,6 @@ class RuntimeTest(unittest.TestCase):
     def test_child_forked_without_hooks_can_acquire_locks(self):
         self.assertEqual(self.run_program(FORK_WITHOUT_HOOKS_PROGRAM), ["True", "False"])
 
-    @unittest.skipIf((3, 12) <= sys.version_info < (3, 12, 2), "this Python version cannot start threads after the main thread exits")
     def test_acquire_works_after_the_main_thread_exits(self):
         self.assertEqual(self.run_program(MAIN_THREAD_EXIT_PROGRAM, host="localhost"), ["thread", "atexit"])
 

@@ -41,7 +41,7 @@ class SignalHandlerTest(unittest.TestCase):
                 sys.settrace(trace)
                 try:
                     work()
-                except (LeaseholdError, TimeLimitExceeded):
+                except LeaseholdError, TimeLimitExceeded:
                     pass  # A release by the handler may be reported as a loss.
                 finally:
                     sys.settrace(None)

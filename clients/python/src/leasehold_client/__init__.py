@@ -20,7 +20,8 @@ Threads and tasks:
 
 Processes:
 
-- After a fork, the parent keeps its locks and the child sees them as lost.
+- After a fork, the parent keeps its locks and the child sees them as lost. Python issues a DeprecationWarning for a fork after the
+  first use, because the client runs a thread.
 - `Locks` works after a fork, and can be pickled if its hook can. A held lock cannot be pickled.
 - A forked `multiprocessing` child skips exit handlers. Use `with` there, and call `close` after a background release.
 - A process that dies while queued keeps its position for up to its TTL (30 s at most). A lock granted to it meanwhile is free one TTL

@@ -80,7 +80,7 @@ class Loss(asyncio.Event):
     """The `lost` event. Unlike a plain `asyncio.Event`, it can be awaited from any event loop."""
 
     def __init__(self, latch: Latch) -> None:
-        # `super().__init__` is not called, because on Python 3.9 it requires an event loop in this thread.
+        super().__init__()
         self.latch = latch
 
     def __repr__(self) -> str:

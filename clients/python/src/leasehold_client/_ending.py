@@ -52,8 +52,8 @@ def _related_errors(error: Optional[BaseException]) -> Iterable[BaseException]:
         if part is not None and id(part) not in found:
             found[id(part)] = part
             pending += part.__cause__, part.__context__
-            if any(base.__name__ == "BaseExceptionGroup" for base in type(part).__mro__):  # Python 3.9 and 3.10 have only a backport.
-                pending += getattr(part, "exceptions", ())
+            if isinstance(part, BaseExceptionGroup):
+                pending += part.exceptions
     return found.values()
 
 
@@ -82,14 +82,14 @@ def exit_detector() -> Callable[[], bool]:
 
 
 def _has_main_thread_finished() -> bool:
-    """`main_thread().is_alive()` would not do: some versions of Python change it only after they have waited for thread pools."""
+    """`main_thread().is_alive()` would not do: Python changes it only after it has waited for thread pools."""
     return bool(getattr(threading, "_SHUTTING_DOWN", False))
 
 
 def _is_runner_shutting_down() -> bool:
     """Returns whether `asyncio.run` is cancelling its tasks. That is how Ctrl-C and `sys.exit` reach a task, which may await a thread.
 
-    The runner cancels all tasks when it ends, and since Python 3.11 the main task on Ctrl-C. It publishes neither, but it is on the stack.
+    The runner cancels all tasks when it ends, and the main task on Ctrl-C. It publishes neither, but it is on the stack.
     """
     frame: Optional[FrameType] = sys._getframe()
     while frame:
@@ -100,10 +100,9 @@ def _is_runner_shutting_down() -> bool:
 
 
 def _was_cancel_requested() -> bool:
-    """A task also gets CancelledError from awaiting something else that was cancelled. Only Python 3.11 and newer can distinguish that."""
+    """A task also gets CancelledError from awaiting something else that was cancelled."""
     try:
         task = asyncio.current_task()
     except RuntimeError:  # The block surrounds `asyncio.run`, whose main task was cancelled.
         return True
-    cancelling = getattr(task, "cancelling", None)
-    return cancelling is None or bool(cancelling())
+    return task is None or task.cancelling() > 0

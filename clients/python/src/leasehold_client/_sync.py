@@ -59,7 +59,7 @@ class Locks(BaseLocks):
           cancellation. Prefer `min_hold`.
         - `reentrant` re-enters a reentrant lock of the same client and name that this thread or task holds in the same mode. An exclusive
           lock also covers a shared one. The options of the outermost lock apply, and a longer `min_hold` or a shorter `max_hold` raises
-          ValueError. A child task waits like any other task. Up to Python 3.11, `asyncio.wait_for(inner(), ...)` creates a child task.
+          ValueError. A child task waits like any other task.
         """
         return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant, max_hold)
 

@@ -10,7 +10,7 @@ from typing import Deque
 class FifoSemaphore:
     """Admits up to `count` tasks of one event loop, and queues the rest in FIFO order.
 
-    Up to Python 3.9, `asyncio.Semaphore` binds to the event loop of the thread that creates it, and can lose a wake-up.
+    `asyncio.Semaphore` takes a process-wide mutex on its first wait. After a fork or during finalization, a stopped thread may own it.
     """
 
     def __init__(self, count: int) -> None:

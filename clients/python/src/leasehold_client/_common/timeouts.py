@@ -13,7 +13,7 @@ def loop_time() -> float:
 
 
 async def with_timeout(operation: Awaitable[T], timeout: float, message: str) -> T:
-    """Like `asyncio.wait_for`, which can swallow a cancellation before Python 3.12. A closed watch would then keep polling."""
+    """Unlike `asyncio.wait_for`, returns a result that is ready together with the timeout, as it is after a pause of this process."""
     task = asyncio.ensure_future(operation)
     try:
         await asyncio.wait([task], timeout=timeout / 1000)

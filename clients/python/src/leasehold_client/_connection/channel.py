@@ -210,7 +210,7 @@ class Channel:
         try:
             message = json.loads(text.decode())
             responses = [(int(response["n"]), int(response["status"]), response.get("body")) for response in message["responses"]]
-        except (ValueError, LookupError, TypeError, OverflowError, RecursionError):
+        except ValueError, LookupError, TypeError, OverflowError, RecursionError:
             raise ProtocolError("malformed message on the WebSocket") from None
         owner, now = self._owner, self._loop.time() * 1000
         if not self.is_open:
@@ -270,7 +270,7 @@ class Channel:
             text = _to_json(batch).encode()
             if len(text) <= BATCH_BYTES_MAX:
                 return frame(TEXT, text)
-        except (TypeError, ValueError, RecursionError):
+        except TypeError, ValueError, RecursionError:
             pass
         if len(calls) > 1:
             return self._encode(calls[: len(calls) // 2]) + self._encode(calls[len(calls) // 2 :])

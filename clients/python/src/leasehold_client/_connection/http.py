@@ -68,7 +68,7 @@ async def read_response(reader: asyncio.StreamReader, body_max: int = BODY_MAX) 
         return head, bytes(body), False
     except asyncio.IncompleteReadError:
         raise ConnectionError("connection closed during the response") from None
-    except (ValueError, asyncio.LimitOverrunError):
+    except ValueError, asyncio.LimitOverrunError:
         raise ConnectionError("the response is not HTTP/1.1") from None
 
 

@@ -62,7 +62,7 @@ class HttpPool:
                 break
         try:
             parsed = json.loads(text)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             parsed = None
         return Response(head.status, parsed, head.headers.get("retry-after", ""))
 
@@ -74,7 +74,7 @@ class HttpPool:
                 continue
             try:
                 return await self._exchange(stream, message, body_max)
-            except (OSError, ProtocolError):
+            except OSError, ProtocolError:
                 break  # The peer may have just closed the idle connection, which is not a node failure.
         return await self._exchange(await self._dialer.connect(), message, body_max)
 

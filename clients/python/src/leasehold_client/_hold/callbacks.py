@@ -38,7 +38,8 @@ def _key(function: Function) -> Hashable:
     """Identifies a function by its code, because a program may create a new lambda or method object for each lock."""
     while isinstance(function, partial):
         function = function.func
-    return getattr(function, "__code__", None) or getattr(function, "__qualname__", type(function))
+    function_type: type = type(function)
+    return getattr(function, "__code__", None) or getattr(function, "__qualname__", function_type)
 
 
 class _CallbackThread:
