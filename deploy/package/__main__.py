@@ -2,7 +2,7 @@
 
 python3 deploy/package [--out DIR] [--profile NAME] [--tag vVERSION] [--machine NAME]
 
-Needs Rust, a C compiler with a static glibc 2.34 or later (Debian: libc6-dev; Fedora: glibc-static) and Python 3.9.
+Needs Rust, a C compiler with a static glibc 2.34 or later (Debian: libc6-dev; Fedora: glibc-static) and Python 3.15.
 
 With the llvm-profdata of the compiler's LLVM (`rustup component add llvm-tools`, or set LLVM_PROFDATA), the profile `dist` is built with
 profile-guided optimization: two builds, and a minute of load on a local cluster in between.

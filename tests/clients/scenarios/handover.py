@@ -46,9 +46,6 @@ async def handover(trial: Trial, kind: str) -> None:
         tasks.append(asyncio.create_task(follow(await watcher.watch(one.language))))
         tasks += [asyncio.create_task(take_turns(driver, one.language)) for driver in contenders]
     trial.cleanup.callback(lambda: [task.cancel() for task in tasks])
-    # Before Python 3.12, `wait_for` can swallow that cancellation. The task then fails when its driver exits.
-    for task in tasks:
-        task.add_done_callback(lambda done: done.cancelled() or done.exception())
     gaps: dict[str, list[float]] = collections.defaultdict(list)
     for _ in range(ROUNDS):
         await asyncio.sleep(SETTLE_S + random.random())

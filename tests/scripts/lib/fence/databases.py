@@ -111,7 +111,7 @@ class Database:
             self.connection = psycopg.connect(address, options=options, autocommit=True, prepare_threshold=None)
             self.error, self.fence_sql = psycopg.Error, "SELECT leasehold_fence(?, ?)"
         else:
-            import pymysql  # type: ignore[import-untyped]
+            import pymysql
 
             path, password = str(server.directory / "socket"), "" if user == server.admin else PASSWORD
             self.connection = pymysql.connect(unix_socket=path, user=user, password=password, database=name, autocommit=True)

@@ -1,7 +1,7 @@
 import os
 from urllib.parse import urlsplit
 
-import pymysql  # type: ignore[import-untyped]
+import pymysql
 
 pymysql.install_as_MySQLdb()
 url = urlsplit(os.environ["DATABASE_URL"])
