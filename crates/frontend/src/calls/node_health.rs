@@ -146,6 +146,13 @@ impl NodeHealth {
         self.check().err().unwrap_or(CallError::Stopping)
     }
 
+    /// Waits for the poll that finds `readiness`. It is bounded, because the node may have changed again by then.
+    pub(crate) async fn wait_for_poll(&self, readiness: Readiness) {
+        let mut reports = self.0.clone();
+        let polled = reports.wait_for(|report| report.readiness == readiness);
+        let _found = tokio::time::timeout(2 * POLL_INTERVAL, polled).await.is_ok();
+    }
+
     /// Returns the readiness found by the latest poll.
     pub(crate) fn readiness(&self) -> Readiness {
         let report = self.0.borrow();

@@ -54,3 +54,14 @@ fn node_without_tls_warns_of_a_backup_that_requires_tokens() {
     let logs = rehearsal.stop_all_and_read_logs(Signal::TERM);
     assert!(logs[0].contains(WARNING), "{logs:?}");
 }
+
+#[test]
+fn node_serves_as_soon_as_the_end_of_the_grace_period_is_reported() {
+    let original = Cluster::start_with_flags(&[]);
+    let backup = original.dir.path().join("backup");
+    std::fs::write(&backup, original.run(["cluster", "backup"]).expect_success().stdout).unwrap();
+    let rehearsal = Cluster::start_subset(1, 1, &["--rehearse-from", backup.to_str().unwrap()]);
+    eventually("the grace period", || rehearsal.run(["limits", "get"]).stderr.contains("granting locks in 25 h"));
+    rehearsal.run(["cluster", "shorten-grace-period", "0s"]).expect_success();
+    rehearsal.run(["limits", "get"]).expect_success();
+}
