@@ -65,18 +65,15 @@ impl ScratchWorkspace {
     /// Hard-links the compiled third-party crates from the target directory `from`. They dominate the build time and
     /// are identical in both builds. Returns the number of files linked.
     pub fn link_dependencies(&self, from: &Path) -> Result<usize> {
+        let (from, to) = (from.join("debug/build"), self.target_dir.join("debug/build"));
+        if !from.is_dir() || to.exists() {
+            return Ok(0);
+        }
         let mut files = 0;
-        for dir in ["debug/deps", "debug/build", "debug/.fingerprint"] {
-            let (from, to) = (from.join(dir), self.target_dir.join(dir));
-            if !from.is_dir() || to.exists() {
-                continue;
-            }
-            for entry in fs::read_dir(&from)? {
-                let entry = entry?;
-                let name = entry.file_name();
-                if is_third_party(&name.to_string_lossy(), dir.ends_with("deps")) {
-                    files += hard_link_tree(&entry.path(), &to.join(name))?;
-                }
+        for entry in fs::read_dir(&from)? {
+            let package = entry?.file_name();
+            if !package.to_string_lossy().starts_with("leasehold") {
+                files += hard_link_tree(&from.join(&package), &to.join(&package))?;
             }
         }
         Ok(files)
@@ -157,14 +154,6 @@ fn sync_tree(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Returns whether a build artifact belongs to a third-party crate. In `deps`, only libraries qualify, because the
-/// workspace's test executables can have any name.
-fn is_third_party(name: &str, in_deps_dir: bool) -> bool {
-    let library = [".rlib", ".rmeta", ".so"].iter().any(|suffix| name.ends_with(suffix));
-    let ours = name.starts_with("leasehold") || name.starts_with("libleasehold");
-    !ours && (!in_deps_dir || library)
-}
-
 fn hard_link_tree(from: &Path, to: &Path) -> Result<usize> {
     if from.is_dir() {
         let mut files = 0;
@@ -219,11 +208,16 @@ mod tests {
 
     #[test]
     fn only_third_party_artifacts_are_linked() {
-        assert!(is_third_party("libtokio-0123.rlib", true));
-        assert!(is_third_party("tokio-0123", false));
-        assert!(!is_third_party("libleasehold_proto-0123.rmeta", true));
-        assert!(!is_third_party("leasehold-proto-0123", false));
-        // This could be one of the workspace's test executables.
-        assert!(!is_third_party("faults-0123", true));
+        let dir = tempfile::tempdir().unwrap();
+        let (from, target_dir) = (dir.path().join("from"), dir.path().join("to"));
+        for package in ["tokio", "leasehold", "leasehold-proto"] {
+            let out = from.join("debug/build").join(package).join("0123/out");
+            fs::create_dir_all(&out).unwrap();
+            fs::write(out.join("artifact"), "").unwrap();
+        }
+        let (origin_dir, source_dir) = (PathBuf::new(), PathBuf::new());
+        let scratch = ScratchWorkspace { origin_dir, source_dir, target_dir, patched_files: BTreeSet::new() };
+        assert_eq!(scratch.link_dependencies(&from).unwrap(), 1);
+        assert!(scratch.target_dir().join("debug/build/tokio/0123/out/artifact").exists());
     }
 }

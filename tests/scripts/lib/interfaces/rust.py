@@ -45,12 +45,12 @@ def dependency_flags() -> dict[str, list[str]]:
     libraries = {artifact["package_id"]: artifact for artifact in artifacts if artifact["target"]["kind"] in (["lib"], ["proc-macro"])}
     host = run("rustc", "--print", "host-tuple").strip()
     graph = json.loads(run("cargo", "metadata", "--locked", "--format-version=1", "--filter-platform", host))["resolve"]["nodes"]
+    # The last file of a library is its metadata. Each library has its own directory.
+    directories = {f"-Ldependency={Path(library['filenames'][-1]).parent}" for library in libraries.values()}
     flags = {}
     for node in graph:
         if node["id"] in libraries and (name := libraries[node["id"]]["target"]["name"]) in CRATES:
-            # The last file of a library is its metadata, which stays in `deps`.
             files = {dep["name"]: libraries[dep["pkg"]]["filenames"][-1] for dep in node["deps"] if dep["pkg"] in libraries}
-            directories = {f"-Ldependency={Path(file).parent}" for file in files.values()}
             flags[name] = [*directories, *(f"--extern={dependency}={file}" for dependency, file in files.items())]
     return flags
 

@@ -101,14 +101,12 @@ fn cargo_build(arguments: &[&str]) -> Result<()> {
 }
 
 /// Returns cargo's output directory for the current profile. For example, this is …/target/debug for both
-/// …/target/debug/deps/test-0123 and …/target/debug/failover.
+/// …/target/debug/build/PACKAGE/0123/out/test-0123 and …/target/debug/failover.
 pub fn profile_dir() -> Result<PathBuf> {
     let executable = std::env::current_exe()?;
-    let mut profile = executable.parent().context("cannot find the target directory")?;
-    if profile.ends_with("deps") || profile.ends_with("examples") {
-        profile = profile.parent().context("cannot find the target directory")?;
-    }
-    Ok(profile.to_owned())
+    // Cargo locks this file during a build.
+    let profile = executable.ancestors().find(|dir| dir.join(".cargo-lock").exists());
+    Ok(profile.with_context(|| format!("{} is not in a target directory", executable.display()))?.to_owned())
 }
 
 #[cfg(test)]
