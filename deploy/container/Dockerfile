@@ -1,5 +1,5 @@
 # docker build --file deploy/container/Dockerfile --tag leasehold:0.7.0 .
-FROM rust:1.90-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 WORKDIR /source
 COPY . .
 # This image has no Git. Pass --build-arg LEASEHOLD_COMMIT="$(git rev-parse --short=10 HEAD)" for --version.

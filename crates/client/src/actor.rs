@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 
 /// A name that you choose for a task in this process. It identifies the task in deadlock detection, and as the holder
 /// of a [`ReentrantLock`](crate::ReentrantLock). The client ignores the current thread or task: tasks that use the same

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::error::Error;
 

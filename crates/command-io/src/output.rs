@@ -112,7 +112,7 @@ pub fn print_compact_table<const N: usize>(
     let visible: Vec<usize> =
         (0..N).filter(|index| *index < required_columns || rows.iter().any(|row| !row[*index].is_empty())).collect();
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(visible.iter().map(|index| header[*index]));
+    table.load_style(presets::NOTHING).set_header(visible.iter().map(|index| header[*index]));
     for row in &rows {
         table.add_row(visible.iter().map(|index| sanitize(&row[*index])));
     }
@@ -144,7 +144,7 @@ impl StreamingTable {
     /// Prints a batch of rows. Returns false if the write failed.
     pub fn print(&mut self, rows: impl Iterator<Item: IntoIterator<Item = String>>) -> bool {
         let mut table = Table::new();
-        table.load_preset(presets::NOTHING);
+        table.load_style(presets::NOTHING);
         if let Some(header) = self.header.take() {
             table.set_header(header);
         }

@@ -34,7 +34,6 @@ use cli::CliCommand;
 use command_line::{CommandLine, CommandLineError};
 
 /// Parses the command line and runs the subcommand.
-#[must_use]
 pub fn main() -> ExitCode {
     leasehold_consensus::build_id::set(env!("SOURCE_HASH"), env!("SOURCE_COMMIT"));
     let line = command_line::parse();

@@ -1,6 +1,8 @@
 //! Randomness from the operating system, or from the simulation that runs on this thread.
 
-use rand::RngCore;
+use std::convert::Infallible;
+
+use rand::{Rng, TryRng};
 
 use crate::simulation::with_seeded_rng;
 
@@ -14,25 +16,28 @@ pub fn rng() -> PlatformRng {
     PlatformRng(())
 }
 
-impl RngCore for PlatformRng {
-    fn next_u32(&mut self) -> u32 {
-        with_seeded_rng(RngCore::next_u32).unwrap_or_else(|| rand::rng().next_u32())
+impl TryRng for PlatformRng {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
+        Ok(with_seeded_rng(Rng::next_u32).unwrap_or_else(|| rand::rng().next_u32()))
     }
 
-    fn next_u64(&mut self) -> u64 {
-        with_seeded_rng(RngCore::next_u64).unwrap_or_else(|| rand::rng().next_u64())
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
+        Ok(with_seeded_rng(Rng::next_u64).unwrap_or_else(|| rand::rng().next_u64()))
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         if with_seeded_rng(|random| random.fill_bytes(bytes)).is_none() {
             rand::rng().fill_bytes(bytes);
         }
+        Ok(())
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use rand::Rng;
+    use rand::RngExt;
 
     use super::*;
     use crate::simulation::{Simulation, is_running};

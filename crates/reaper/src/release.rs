@@ -29,7 +29,7 @@ impl Takeover {
     /// Renews the session in the command's environment until the future is dropped.
     pub(super) async fn keep_renewing(&self) -> Infallible {
         let (Ok(Some(settings)), Ok(session)) = (&self.settings, variable("LEASEHOLD_LEASE").parse()) else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         let attach = async || self.client(settings).await?.attach_session(session).await;
         let _session = loop {

@@ -7,7 +7,7 @@ use leasehold_client::{ClientOptions, OwningSide, RedisMove, SetRedisMoveRequest
 use leasehold_command_io::exit::Failure;
 use leasehold_connection::connectivity::diagnose_error;
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use super::snapshot::Snapshot;

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use leasehold_command_io::exit::Failure;
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 
 use super::selection::PROBE_PREFIX;
 use super::server::{Command, Connection, Frame, Server, eval};

@@ -163,7 +163,7 @@ impl KeyOperation {
             ("setex", [time, value]) => on_first_key(setex_operation(value, parse_ttl_ms(name, time, MS_PER_SECOND)?)),
             ("psetex", [time, value]) => on_first_key(setex_operation(value, parse_ttl_ms(name, time, 1)?)),
             ("mset" | "msetnx", _) if args.len().is_multiple_of(2) => {
-                let (keys, values) = args.chunks_exact(2).map(|pair| (pair[0].clone(), pair[1].clone())).unzip();
+                let (keys, values) = args.as_chunks().0.iter().map(|[key, value]| (key.clone(), value.clone())).unzip();
                 Ok(Self { operation: Operation::Mset { values, only_if_all_absent: name == "msetnx" }, keys })
             }
             ("expire" | "pexpire" | "expireat" | "pexpireat", [time, options @ ..]) => {

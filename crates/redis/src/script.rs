@@ -39,7 +39,7 @@ impl Sha1 {
         if digits.len() != 2 * bytes.len() {
             return None;
         }
-        for (byte, digits) in bytes.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, digits) in bytes.iter_mut().zip(digits.as_chunks::<2>().0) {
             *byte = hex_digit_value(digits[0])? * 16 + hex_digit_value(digits[1])?;
         }
         Some(Self(bytes))

@@ -56,7 +56,7 @@ impl FromStr for TokenHash {
             return Err(ParseTokenHashError);
         }
         let digit = |digit: u8| char::from(digit).to_digit(16).ok_or(ParseTokenHashError);
-        for (byte, pair) in hash.iter_mut().zip(digits.chunks_exact(2)) {
+        for (byte, pair) in hash.iter_mut().zip(digits.as_chunks::<2>().0) {
             *byte = (digit(pair[0])? << 4 | digit(pair[1])?) as u8;
         }
         Ok(Self(hash))

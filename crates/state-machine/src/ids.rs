@@ -85,8 +85,8 @@ impl LeaseId {
         let bytes = self.0.to_be_bytes();
         let bytes = if self.is_session() { &bytes[..] } else { &bytes[8..] };
         let mut text = [0; 32];
-        for (pair, byte) in text.chunks_exact_mut(2).zip(bytes) {
-            pair.copy_from_slice(&[HEX_DIGITS[usize::from(byte >> 4)], HEX_DIGITS[usize::from(byte & 0xf)]]);
+        for (pair, byte) in text.as_chunks_mut::<2>().0.iter_mut().zip(bytes) {
+            *pair = [HEX_DIGITS[usize::from(byte >> 4)], HEX_DIGITS[usize::from(byte & 0xf)]];
         }
         callback(std::str::from_utf8(&text[..2 * bytes.len()]).expect("hexadecimal digits are UTF-8"))
     }

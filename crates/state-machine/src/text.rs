@@ -13,8 +13,7 @@ pub fn has_control_chars(text: &str) -> bool {
 /// Returns at most `bytes_max` bytes of `text`, without splitting a character.
 #[must_use]
 pub fn truncated(text: &str, bytes_max: usize) -> &str {
-    // `str::floor_char_boundary` needs Rust 1.91.
-    (0..=bytes_max.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
+    &text[..text.floor_char_boundary(bytes_max)]
 }
 
 struct StringVisitor;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use leasehold_state_machine::codec::{self, DecodeError};
 use leasehold_state_machine::*;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 fn sample_command() -> Command {
     Command {

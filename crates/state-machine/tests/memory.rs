@@ -8,7 +8,7 @@ use allocation_counter::measure;
 use leasehold_state_machine::{Bounds, EndHold, Hold, LeaseRequest, Limits, Operation, StateMachine, Wait};
 use log::{TestLog, new_acquire, req_id};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 /// Gives the hash tables the same load factor as a million locks would, which is below one half. The load factor
 /// matters because the tables grow by doubling.

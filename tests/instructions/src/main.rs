@@ -3,8 +3,6 @@
 //! Exits with 0 if no count exceeds the tolerance or the baselines are not comparable, 1 if a benchmark regressed, and
 //! 2 if counting failed.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it counted")]
-
 mod benchmarks;
 
 use std::path::{Path, PathBuf};

@@ -49,7 +49,6 @@ pub use plan::FaultPlan;
 pub use verify::recheck_run;
 
 /// Prints a progress message to stderr.
-#[expect(clippy::print_stderr, reason = "prints the run's progress")]
 pub fn print_progress(line: &str) {
     eprintln!("{line}");
 }

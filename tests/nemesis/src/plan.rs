@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold_testkit::phase::Phase;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::coverage::{Coverage, CoverageCell};

@@ -13,8 +13,7 @@ use leasehold_client::{
 };
 use leasehold_platform::token::AccessToken;
 use leasehold_testkit::access_changes::{change_access_with_retry, grant_access_change};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use turmoil::Sim;
@@ -23,6 +22,7 @@ use super::clock::HostClock;
 use super::host::client_options;
 use super::monitor::Monitor;
 use super::revocation_probe::{self, RevocationProbe};
+use crate::random::SeededRng;
 
 /// Delay between changes, in ms.
 const CHANGE_INTERVAL_MS: Range<u64> = 50..1_200;
@@ -60,7 +60,7 @@ struct SimPrincipal {
 /// Applies the access changes. Reasonably cheap to clone.
 #[derive(Clone)]
 pub(super) struct AccessAdmin {
-    random: StdRng,
+    random: SeededRng,
     client_options: ClientOptions,
     monitor: Monitor,
     stop: CancellationToken,
@@ -73,7 +73,13 @@ pub(super) struct AccessAdmin {
 impl AccessAdmin {
     /// Creates tokens for the clients and stores the token files in `dir`. If there are several clients, one stays
     /// anonymous.
-    pub(super) fn new(mut random: StdRng, clients: u32, dir: &Path, monitor: Monitor, stop: CancellationToken) -> Self {
+    pub(super) fn new(
+        mut random: SeededRng,
+        clients: u32,
+        dir: &Path,
+        monitor: Monitor,
+        stop: CancellationToken,
+    ) -> Self {
         let anonymous = (clients > 1).then(|| random.random_range(0..clients));
         let principal = |number: u32| {
             let token_file = dir.join(format!("token-{number}"));

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use leasehold_client::clock as client;
 use leasehold_consensus::clock as node;
-use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::topology::initial_node_count;
+use crate::random::SeededRng;
 
 thread_local! {
     static LAST_ELAPSED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
@@ -50,7 +50,7 @@ impl SkewedClock {
     /// they all differ by days.
     pub(super) fn from_seed(seed: u64) -> Option<Self> {
         const SECONDS_PER_DAY: i64 = 24 * 60 * 60;
-        let mut random = StdRng::seed_from_u64(seed.rotate_left(17));
+        let mut random = SeededRng::seed_from_u64(seed.rotate_left(17));
         let skew_s = *[-100 * SECONDS_PER_DAY, -3_600, 3_600, 25 * SECONDS_PER_DAY, 5 * 365 * SECONDS_PER_DAY]
             .choose(&mut random)?;
         (seed % 3 == 1).then(|| Self { node: random.random_range(1..=initial_node_count()), skew_s })

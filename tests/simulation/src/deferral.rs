@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use leasehold_consensus::DeferralThresholds;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::monitor::Monitor;
+use crate::random::SeededRng;
 
 /// Lowers the thresholds in two thirds of the seeds. Depending on the rate, nodes then either defer all checkpoints, or
 /// alternate between deferring and flushing.
 pub(super) fn thresholds_from_seed(seed: u64) -> DeferralThresholds {
-    let mut random = StdRng::seed_from_u64(seed.rotate_left(24));
+    let mut random = SeededRng::seed_from_u64(seed.rotate_left(24));
     if random.random_ratio(1, 3) {
         return DeferralThresholds::default();
     }

@@ -16,8 +16,9 @@ use leasehold_consensus::storage::{
     Backend, MarkerStorage, Storage, StoredLogId, StoredPayload, StoredVote, SyncCompletion, Wal, WalState,
 };
 use leasehold_state_machine::storage::{Checkpoint, CheckpointError, RowBatch, RowScan, RowStore};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
+
+use crate::random::SeededRng;
 
 /// Interval at which a pending sync checks whether its disk is still paused.
 const PAUSE_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -134,7 +135,7 @@ type RowChanges = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 
 struct DiskState {
     options: DiskOptions,
-    random: StdRng,
+    random: SeededRng,
     /// The contents as last synced.
     durable: DiskContents,
     /// The contents as last written: `durable` plus `unsynced_records`, `unsynced_rows` and the latest commit marker.
@@ -178,7 +179,7 @@ impl SimDisk {
     pub(super) fn new(options: DiskOptions, seed: u64) -> Self {
         Self(Arc::new(Mutex::new(DiskState {
             options,
-            random: StdRng::seed_from_u64(seed),
+            random: SeededRng::seed_from_u64(seed),
             durable: DiskContents::default(),
             written: DiskContents::default(),
             unsynced_records: Vec::new(),

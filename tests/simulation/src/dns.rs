@@ -9,10 +9,10 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use leasehold_platform::names::{Resolve, ResolveError};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::monitor::Monitor;
+use crate::random::SeededRng;
 
 const CHANGE_INTERVAL_STEPS: Range<u64> = 300..4_000;
 /// Lookup latency while DNS is slow: from slightly more than a heartbeat interval to longer than most leases.
@@ -51,14 +51,14 @@ impl Resolve for SimResolver {
 
 /// Varies the behavior of DNS, independently of the other faults.
 pub(super) struct DnsFaults {
-    random: StdRng,
+    random: SeededRng,
     next_change_step: u64,
 }
 
 impl DnsFaults {
     pub(super) fn new(seed: u64) -> Self {
         DNS_BEHAVIOR.set(SimDnsBehavior { latency: FAST_LATENCY, resolves: true });
-        let mut random = StdRng::seed_from_u64(seed.rotate_left(32));
+        let mut random = SeededRng::seed_from_u64(seed.rotate_left(32));
         let next_change_step = random.random_range(CHANGE_INTERVAL_STEPS);
         Self { random, next_change_step }
     }

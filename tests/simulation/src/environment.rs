@@ -13,8 +13,7 @@ use leasehold_state_machine::{LEVEL_ACCESS_VERSIONS, LEVEL_SERVING_MIN};
 use leasehold_testkit::checker::FinalNodeState;
 use leasehold_testkit::history::Recorder;
 use leasehold_testkit::workload::{WireRecorder, WorkloadOptions};
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use super::access::AccessAdmin;
@@ -34,6 +33,7 @@ use super::options::SimOptions;
 use super::topology::{Topology, initial_node_count, set_initial_node_count};
 use super::watches::{self, Watches};
 use super::websocket::{self, HoldChecker};
+use crate::random::SeededRng;
 
 pub(super) const STEP_DURATION: Duration = Duration::from_millis(1);
 /// Buffer capacity of a simulated TCP stream. Large enough that no stream fills up, because turmoil applies no
@@ -98,7 +98,7 @@ pub(super) struct SimEnv<'a> {
 
 impl SimEnv<'_> {
     /// Creates the nodes and their clients, with parameters derived from the seed.
-    pub(super) fn new(options: &SimOptions, root_dir: &Path, random: &mut StdRng) -> Self {
+    pub(super) fn new(options: &SimOptions, root_dir: &Path, random: &mut SeededRng) -> Self {
         set_initial_node_count(options.voter_count());
         let base_latency = Duration::from_millis(random.random_range(1..LATENCY_MS_MAX));
         let mut builder = turmoil::Builder::new();
@@ -158,7 +158,7 @@ impl SimEnv<'_> {
         }
         // Use a separate generator, so that the seeds without access tokens are unaffected. At lower levels, a delayed
         // change of access can undo a later one.
-        let mut access_random = StdRng::seed_from_u64(options.seed.reverse_bits());
+        let mut access_random = SeededRng::seed_from_u64(options.seed.reverse_bits());
         if access_random.random() && cluster_level >= LEVEL_ACCESS_VERSIONS && !options.forces_anonymous_clients() {
             let (monitor, stop) = (env.monitor.clone(), env.stop.clone());
             let admin = AccessAdmin::new(access_random, options.clients, root_dir, monitor, stop);
@@ -167,12 +167,12 @@ impl SimEnv<'_> {
         }
         // The hold client has no access token.
         if env.access_admin.is_none() {
-            env.add_hold_client(StdRng::seed_from_u64(!options.seed));
+            env.add_hold_client(SeededRng::seed_from_u64(!options.seed));
         }
         // WebSocket clients have no access tokens either. Odd seeds omit them, because they slow down the run.
         if env.access_admin.is_none() && (options.websocket || options.seed.is_multiple_of(2)) {
             let checker = HoldChecker::new(env.monitor.clone());
-            let random = StdRng::seed_from_u64(options.seed.swap_bytes());
+            let random = SeededRng::seed_from_u64(options.seed.swap_bytes());
             websocket::add_hosts(&mut env.sim, random, &checker, &env.stop);
             env.websocket_checker = Some(checker);
             env.api_hosts.extend(websocket::HOSTS);
@@ -196,7 +196,7 @@ impl SimEnv<'_> {
 
     /// These clients are anonymous, so most of their calls fail while access tokens are required.
     fn add_owners_and_watches(&mut self, lock_count: u32) {
-        let mut random = StdRng::seed_from_u64(self.options.seed.swap_bytes());
+        let mut random = SeededRng::seed_from_u64(self.options.seed.swap_bytes());
         let owners = OwnerClients::new(self.monitor.clone(), lock_count);
         owners.add_hosts(&mut self.sim, &mut random, &self.stop);
         let watches = Watches::new(self.monitor.clone());
@@ -208,12 +208,12 @@ impl SimEnv<'_> {
 
     fn add_mutex_clients(&mut self, lock_count: u32) {
         let clients = MutexClients::new(self.monitor.clone(), lock_count, self.options.clock_ppm);
-        clients.add_hosts(&mut self.sim, StdRng::seed_from_u64(self.options.seed.rotate_left(29)), &self.stop);
+        clients.add_hosts(&mut self.sim, SeededRng::seed_from_u64(self.options.seed.rotate_left(29)), &self.stop);
         self.api_hosts.extend(mutex::HOSTS);
         self.mutex_clients = Some(clients);
     }
 
-    fn add_node(&mut self, id: u64, format_level_max: u32, random: &mut StdRng) {
+    fn add_node(&mut self, id: u64, format_level_max: u32, random: &mut SeededRng) {
         let longest = Duration::from_micros(random.random_range(300..8_000));
         let sync_latency = (Duration::from_micros(200), longest);
         let disk = SimDisk::new(DiskOptions { sync_latency, drops_syncs: self.options.lying_disks }, random.random());
@@ -246,7 +246,7 @@ impl SimEnv<'_> {
     }
 
     /// Starts a node that is new to the cluster.
-    pub(super) fn add_extra_node(&mut self, id: u64, random: &mut StdRng) {
+    pub(super) fn add_extra_node(&mut self, id: u64, random: &mut SeededRng) {
         self.monitor.clear_expected_exit(id);
         match self.removed_nodes.remove(&id) {
             None => self.add_node(id, LEVEL_MAX, random),
@@ -314,7 +314,7 @@ impl SimEnv<'_> {
     }
 
     /// Returns the options for an additional client.
-    pub(super) fn client_options(&self, random: &mut StdRng) -> ClientOptions {
+    pub(super) fn client_options(&self, random: &mut SeededRng) -> ClientOptions {
         client_options(random_clock(self.options.clock_ppm, random))
     }
 
@@ -337,13 +337,13 @@ impl SimEnv<'_> {
         }
     }
 
-    pub(super) fn add_operator(&mut self, operator: &Operator, random: &mut StdRng) {
+    pub(super) fn add_operator(&mut self, operator: &Operator, random: &mut SeededRng) {
         let clock = random_clock(self.options.clock_ppm, random);
         let (operator, monitor) = (operator.clone(), self.monitor.clone());
         self.sim.host(operator::HOST_NAME, move || operator.clone().run(clock, monitor.clone()));
     }
 
-    fn add_hold_client(&mut self, mut random: StdRng) {
+    fn add_hold_client(&mut self, mut random: SeededRng) {
         let options = self.client_options(&mut random);
         let (monitor, stop) = (self.monitor.clone(), self.stop.clone());
         self.sim.host(hold_client::HOST_NAME, move || {
@@ -355,7 +355,7 @@ impl SimEnv<'_> {
         });
     }
 
-    fn add_client(&mut self, number: u32, workload: &WorkloadOptions, random: &mut StdRng) {
+    fn add_client(&mut self, number: u32, workload: &WorkloadOptions, random: &mut SeededRng) {
         let host = ClientHost {
             number,
             token_file: self.access_admin.as_ref().and_then(|admin| admin.token_file(number)),
@@ -468,14 +468,14 @@ fn final_node_state(node: &Node) -> FinalNodeState {
     FinalNodeState { leader, applied_index, state_hash: Some(format!("{:032x}", state.peek_state_hash())) }
 }
 
-fn random_clock(ppm: u32, random: &mut StdRng) -> HostClock {
+fn random_clock(ppm: u32, random: &mut SeededRng) -> HostClock {
     let ppm = i32::try_from(ppm).unwrap_or(i32::MAX);
     let offset = Duration::from_millis(random.random_range(0..1_000_000_000));
     HostClock { offset, drift_ppm: random.random_range(-ppm..=ppm), starts_synchronized: false, wall_skew_s: 0 }
 }
 
 /// Returns thresholds low enough to make checkpoints, snapshots and purges frequent.
-fn random_tuning(random: &mut StdRng) -> Tuning {
+fn random_tuning(random: &mut SeededRng) -> Tuning {
     Tuning {
         snapshot_entries: random.random_range(100..2_000),
         keep_entries: random.random_range(10..300),

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::str::FromStr;
 
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use super::run::TargetRole;
+use crate::random::SeededRng;
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -142,7 +142,7 @@ impl SimFault {
         }
     }
 
-    pub(super) fn random_weighted(random: &mut StdRng) -> Self {
+    pub(super) fn random_weighted(random: &mut SeededRng) -> Self {
         let total: u32 = Self::ALL.into_iter().map(Self::weight).sum();
         let mut at = random.random_range(0..total);
         for fault in Self::ALL {
@@ -154,7 +154,7 @@ impl SimFault {
         Self::Kill
     }
 
-    pub(super) fn random_duration_steps(self, random: &mut StdRng) -> u64 {
+    pub(super) fn random_duration_steps(self, random: &mut SeededRng) -> u64 {
         match self {
             // The range covers durations both shorter and longer than the lease TTLs.
             Self::Isolate

@@ -15,13 +15,13 @@ use leasehold_proto::v1::hold_service_client::HoldServiceClient;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::workload::ConnectionPool;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use tokio::time::{sleep, timeout};
 use tonic::Response;
 
 use super::monitor::Monitor;
+use crate::random::SeededRng;
 
 pub(super) const HOST_NAME: &str = "holder";
 
@@ -35,7 +35,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct HoldClient {
     connections: ConnectionPool,
-    random: StdRng,
+    random: SeededRng,
     monitor: Monitor,
     /// Whether a request got no response in this round. Such a request may still arrive at any time.
     has_unanswered_requests: bool,
@@ -44,7 +44,7 @@ pub(super) struct HoldClient {
 }
 
 impl HoldClient {
-    pub(super) fn new(options: &ClientOptions, random: StdRng, monitor: Monitor) -> Self {
+    pub(super) fn new(options: &ClientOptions, random: SeededRng, monitor: Monitor) -> Self {
         let connections = ConnectionPool::new(options);
         Self { connections, random, monitor, has_unanswered_requests: false, reported_violations: BTreeSet::new() }
     }

@@ -29,6 +29,7 @@ mod net;
 mod operator;
 mod options;
 mod persistent;
+mod random;
 mod revocation_probe;
 mod rollback;
 mod run;

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::history::FaultRecord;
-use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::disk::CrashKind;
 use super::environment::{STEP_DURATION, SimEnv};
 use super::operator::{Operator, OperatorCommand};
 use super::topology::initial_node_count;
+use crate::random::SeededRng;
 
 /// Steps between the end of one change and the start of the next.
 const CHANGE_INTERVAL_STEPS: std::ops::Range<u64> = 100..1_500;
@@ -36,7 +36,7 @@ pub enum MembershipChange {
 }
 
 pub(super) struct MembershipDriver {
-    random: StdRng,
+    random: SeededRng,
     operator: Operator,
     next_change_step: u64,
     /// The current change and its node. Only one runs at a time, because acknowledged entries could be lost if two
@@ -51,7 +51,7 @@ pub(super) struct MembershipDriver {
 
 impl MembershipDriver {
     pub(super) fn new(seed: u64, env: &mut SimEnv<'_>) -> Self {
-        let mut random = StdRng::seed_from_u64(!seed);
+        let mut random = SeededRng::seed_from_u64(!seed);
         let next_change_step = random.random_range(CHANGE_INTERVAL_STEPS);
         let operator = Operator::default();
         env.add_operator(&operator, &mut random);

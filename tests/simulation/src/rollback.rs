@@ -11,14 +11,14 @@ use leasehold_client::ClientOptions;
 use leasehold_testkit::checker::{Recovery, Report, check_progress};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::token_audit::{TokenAudit, acquire_token};
-use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use super::disk::CrashKind;
 use super::monitor::Monitor;
 use super::run::SimRun;
+use crate::random::SeededRng;
 
 const HOST_NAME: &str = "auditor";
 const GRANTS_PER_PHASE: std::ops::Range<u64> = 1..30;
@@ -61,7 +61,7 @@ impl TokenAuditor {
 impl SimRun<'_> {
     /// Rolls back one node or all nodes, and checks the recovery.
     pub(super) fn run_rollback_scenario(&mut self, seed: u64) -> Result<()> {
-        let mut random = StdRng::seed_from_u64(seed.swap_bytes());
+        let mut random = SeededRng::seed_from_u64(seed.swap_bytes());
         if !self.env.can_roll_back() {
             return Ok(());
         }

@@ -10,9 +10,8 @@ use leasehold_platform::simulation::Simulation;
 use leasehold_testkit::checker::{Recovery, Report, check_progress};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::phase::Phase;
-use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::{Deserialize, Serialize};
 
 use super::access::{AccessAdmin, AccessChangeKind};
@@ -26,6 +25,7 @@ use super::persistent::{Plan, ServiceGap};
 use super::stream::StreamFault;
 use super::websocket::{HoldChecker, WebSocketEvent};
 use super::{clock, deferral};
+use crate::random::SeededRng;
 
 /// Time limit for recovery after the faults end: clients must receive grants and release their locks, and the nodes
 /// must converge.
@@ -137,7 +137,7 @@ pub(super) struct ActiveFault {
 
 pub(super) struct SimRun<'a> {
     pub(super) env: SimEnv<'a>,
-    random: StdRng,
+    random: SeededRng,
     pub(super) step: u64,
     /// Time limit for recovery. It is longer with distant sites, because a rejoining node needs dozens of round trips.
     pub(super) heal_timeout: Duration,
@@ -156,7 +156,7 @@ pub fn run(options: &SimOptions, trace: Option<&Path>) -> Result<SimOutcome> {
     let _simulation = Simulation::start(options.seed);
     clock::set_elapsed(Duration::ZERO);
     let dir = temp_dir()?;
-    let mut random = StdRng::seed_from_u64(options.seed);
+    let mut random = SeededRng::seed_from_u64(options.seed);
     let mut env = SimEnv::new(options, dir.path(), &mut random);
     let mean_fault_interval = env.topology.scale_steps(random.random_range(FAULT_INTERVAL_STEPS));
     let next_fault_step = env.topology.scale_steps(random.random_range(300..1_500));

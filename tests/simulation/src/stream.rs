@@ -12,14 +12,14 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker, ready};
 
 use leasehold_platform::net::ByteStream;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use turmoil::net::TcpStream;
 
 use super::bandwidth::WritePacer;
 use super::faults::SimFault;
 use super::{access, hold_client, operator};
+use crate::random::SeededRng;
 
 /// Range of the largest write that passes an MTU black hole.
 const MTU_BYTES: Range<usize> = 600..1_400;
@@ -47,7 +47,7 @@ pub(super) enum StreamFault {
 
 impl StreamFault {
     /// Draws the parameters of `fault`. Returns `None` if it is another kind of fault.
-    pub(super) fn draw(fault: SimFault, random: &mut StdRng) -> Option<Self> {
+    pub(super) fn draw(fault: SimFault, random: &mut SeededRng) -> Option<Self> {
         match fault {
             SimFault::ClosedPorts => Some(Self::ClosedPorts),
             SimFault::MtuBlackHole => {

@@ -4,12 +4,12 @@ use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
-use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use super::host::node_name;
+use crate::random::SeededRng;
 
 /// The longest round trip that default settings support.
 const ROUND_TRIP_MS_MAX: u64 = 300;
@@ -48,7 +48,7 @@ pub(super) struct Topology {
 impl Topology {
     /// Chooses a topology. Unless a round-trip time is given, a third of the seeds use multiple sites.
     pub(super) fn from_seed(seed: u64, round_trip_ms: Option<u64>) -> Self {
-        let mut random = StdRng::seed_from_u64(seed ^ SEED_SALT);
+        let mut random = SeededRng::seed_from_u64(seed ^ SEED_SALT);
         let drawn = *[random.random_range(10..ROUND_TRIP_MS_MAX), ROUND_TRIP_MS_MAX].choose(&mut random).unwrap_or(&0);
         let drawn = if random.random_ratio(1, 3) { drawn } else { 0 };
         Self {

@@ -11,8 +11,7 @@ use leasehold_proto::v1::{self, EventType};
 use leasehold_state_machine::{Event, EventKind, LossReason, Revision};
 use leasehold_testkit::workload::ConnectionPool;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 use tonic_types::StatusExt;
@@ -22,6 +21,7 @@ use super::by_owner::LOCK_PREFIX;
 use super::clock::HostClock;
 use super::host::client_options;
 use super::monitor::Monitor;
+use crate::random::SeededRng;
 
 pub(super) const HOST_NAME: &str = "watcher";
 /// Short enough that the watch of a single lock often resumes from a progress message.
@@ -56,19 +56,19 @@ impl Watches {
     /// Adds the client host, which runs until `stop`.
     pub(super) fn add_host(&self, sim: &mut Sim<'_>, seed: u64, stop: CancellationToken) {
         let watches = self.clone();
-        sim.host(HOST_NAME, move || watches.clone().run(StdRng::seed_from_u64(seed), stop.clone()));
+        sim.host(HOST_NAME, move || watches.clone().run(SeededRng::seed_from_u64(seed), stop.clone()));
     }
 
-    async fn run(self, mut random: StdRng, stop: CancellationToken) -> turmoil::Result {
+    async fn run(self, mut random: SeededRng, stop: CancellationToken) -> turmoil::Result {
         let connections = ConnectionPool::new(&client_options(HostClock::default()));
         let prefix_or_namespace = random.random::<bool>().then(|| Target::Prefix(LOCK_PREFIX.to_owned()));
         let targets = [prefix_or_namespace, Some(Target::Name(format!("{LOCK_PREFIX}0")))];
-        let watches = targets.map(|target| self.watch_forever(&connections, target, StdRng::from_rng(&mut random)));
+        let watches = targets.map(|target| self.watch_forever(&connections, target, SeededRng::from_rng(&mut random)));
         stop.run_until_cancelled(join_all(watches)).await;
         Ok(())
     }
 
-    async fn watch_forever(&self, connections: &ConnectionPool, target: Option<Target>, mut random: StdRng) {
+    async fn watch_forever(&self, connections: &ConnectionPool, target: Option<Target>, mut random: SeededRng) {
         let mut request = v1::WatchRequest { target, ..Default::default() };
         loop {
             let node = random.random_range(0..connections.node_count());

@@ -46,7 +46,6 @@ pub async fn acquire_all_cluster_permits() -> SemaphorePermit<'static> {
 /// # Panics
 ///
 /// Panics if `LEASEHOLD_SEED` is not a number.
-#[expect(clippy::print_stderr, reason = "prints how to reproduce the test")]
 pub fn test_seed(test: &str) -> u64 {
     let configured = std::env::var("LEASEHOLD_SEED").ok().map(|text| text.parse().expect("LEASEHOLD_SEED is a number"));
     let seed = configured.unwrap_or_else(random_seed);
@@ -126,7 +125,6 @@ impl TestRun {
     ///
     /// The cluster must make progress, all nodes must converge, and every invariant must hold on the history and the
     /// logs. Each of `required_invariants` must have been exercised at least once.
-    #[expect(clippy::print_stderr, reason = "prints the run's summary")]
     pub async fn finish(mut self, required_invariants: &[Invariant]) -> Result<()> {
         let (mut checker_input, recovery) = self.collect_checker_input().await?;
         if !checker_input.node_logs.iter().any(NodeLog::is_complete) {
@@ -152,7 +150,6 @@ impl TestRun {
         Ok(check(&self.collect_checker_input().await?.0))
     }
 
-    #[expect(clippy::print_stderr, reason = "prints the run's summary")]
     async fn collect_checker_input(&mut self) -> Result<(CheckerInput, Recovery)> {
         let (healed_at, granted) = (Moment::now(), self.workload.grant_count());
         // The checker decides whether there was enough progress.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use leasehold_client::clock::Moment;
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 
 use super::{CompareWorkload, Job};
 use crate::load::stats::{LatencyKind, Stats};

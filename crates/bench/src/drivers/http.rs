@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 
 use super::client_state::{ClientState, Reply, Request};
 use super::leasehold_apis::{DAPR_STORE, OWNER};

@@ -10,7 +10,7 @@ use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output::to_millis;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 use tokio::task::JoinSet;
 
 mod client_group;

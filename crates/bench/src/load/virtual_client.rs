@@ -9,7 +9,7 @@ use leasehold_platform::random;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 use leasehold_proto::v1::{self, AcquireRequest, CloseLeaseRequest, OpenSessionRequest, ReleaseRequest, RequestId};
-use rand::Rng;
+use rand::RngExt;
 
 use super::stats::Stats;
 

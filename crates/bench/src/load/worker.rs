@@ -10,7 +10,7 @@ use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
 use leasehold_proto::v1::{AcquireResponse, GetRequest};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::stats::LatencyKind;
 use super::virtual_client::{

@@ -41,7 +41,6 @@ pub struct CheckArgs {
     command: Vec<OsString>,
 }
 
-#[must_use]
 pub fn check(args: CheckArgs) -> LocalBoxFuture<'static, Result<Exit, Failure>> {
     Box::pin(async move {
         ensure_executable(&args.command[0])?;

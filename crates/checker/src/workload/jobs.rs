@@ -1,7 +1,7 @@
 //! Acquires with minimum holds and slots. They use separate locks, because the checker must accept almost every denial
 //! of a lock that may be reserved.
 
-use rand::Rng;
+use rand::RngExt;
 
 use super::WorkloadOptions;
 
@@ -15,7 +15,7 @@ pub(super) struct Job {
 
 impl Job {
     /// Returns a job for one in three steps of a workload that has jobs.
-    pub(super) fn choose(options: &WorkloadOptions, random: &mut impl Rng) -> Option<Self> {
+    pub(super) fn choose(options: &WorkloadOptions, random: &mut impl RngExt) -> Option<Self> {
         if !options.sends_min_holds || !random.random_ratio(1, 3) {
             return None;
         }

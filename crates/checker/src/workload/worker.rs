@@ -7,7 +7,7 @@ use leasehold_client::{
     Actor, CancellationToken, Client, Error, Guard, LockSpec, MultiGuard, Shared, Token, TryAcquire, Wait,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
 use super::{LARGE_VALUE_BYTES, WorkloadOptions};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 
 const DELAY_MIN: Duration = Duration::from_millis(20);
 const DELAY_MAX: Duration = Duration::from_secs(1);

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use leasehold_platform::net::AuthChannel;
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Moment;

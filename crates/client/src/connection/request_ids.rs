@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::error::Error;
 

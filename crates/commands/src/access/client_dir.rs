@@ -119,5 +119,6 @@ fn token_record(principal: &str, token: &AccessToken) -> String {
 }
 
 fn checksum_line(name: &str, contents: &[u8]) -> String {
-    format!("{:x}  {name}\n", Sha256::digest(contents))
+    let hash: String = Sha256::digest(contents).iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("{hash}  {name}\n")
 }

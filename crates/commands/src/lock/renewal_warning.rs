@@ -17,7 +17,7 @@ pub(super) async fn warn_on_stalled_renewal(held_locks: &HeldLocks<'_>) -> Infal
     loop {
         held_locks.guard.left_at_most(half).await;
         if held_locks.guard.loss().is_some() {
-            return std::future::pending().await;
+            std::future::pending().await
         }
         let cause = connectivity::unavailable_reason().await.map_or(String::new(), |outage| format!(" ({outage})"));
         let left = format_duration(held_locks.guard.deadline_left());
@@ -27,7 +27,7 @@ pub(super) async fn warn_on_stalled_renewal(held_locks: &HeldLocks<'_>) -> Infal
         ));
         while held_locks.guard.deadline_left() <= half {
             if held_locks.guard.loss().is_some() {
-                return std::future::pending().await;
+                std::future::pending().await
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }

@@ -135,7 +135,7 @@ impl Standby {
     }
 
     async fn ping_watchdog(&self) -> Infallible {
-        let Some(timeout) = watchdog_timeout() else { return pending().await };
+        let Some(timeout) = watchdog_timeout() else { pending().await };
         loop {
             self.notify("WATCHDOG=1");
             sleep(timeout / 4).await;

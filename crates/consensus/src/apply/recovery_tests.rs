@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 
 use leasehold_state_machine::{LEVEL_MAX, LeaderStamp, codec};
-use openraft::storage::{IOFlushed, RaftLogStorage as _};
+use openraft::storage::IOFlushed;
 use openraft::type_config::TypeConfigExt as _;
 use tempfile::TempDir;
 

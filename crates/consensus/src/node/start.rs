@@ -7,7 +7,7 @@ use leasehold_platform::net::Listener;
 use leasehold_platform::{random, simulation};
 use leasehold_state_machine::{LEVEL_RAISE_COUNTERS, set_hash_seed};
 use parking_lot::Mutex;
-use rand::RngCore;
+use rand::Rng;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 

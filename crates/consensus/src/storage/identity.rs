@@ -10,7 +10,7 @@ use leasehold_platform::random;
 use leasehold_state_machine::storage::files::{self, RecordError};
 use leasehold_state_machine::{ClusterId, codec};
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use serde::{Deserialize, Serialize};
 
 use crate::storage::join_date::embed_date;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold_platform::random;
 use leasehold_state_machine::ClusterId;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::storage::backup::Backup;
 

@@ -3,7 +3,6 @@
 //! Raft shares one runtime with the APIs, because a separate one is slower under load.
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::future::Future;
 use std::io;
 use std::sync::Arc;
@@ -50,27 +49,6 @@ pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 #[derive(Debug)]
 pub struct Runtime(TokioRuntime);
 
-/// The random number generator for openraft.
-#[derive(Debug, Clone, Copy)]
-pub struct RaftRng(random::PlatformRng);
-
-impl rand_core::TryRng for RaftRng {
-    type Error = Infallible;
-
-    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
-        Ok(rand::RngCore::next_u32(&mut self.0))
-    }
-
-    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
-        Ok(rand::RngCore::next_u64(&mut self.0))
-    }
-
-    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
-        rand::RngCore::fill_bytes(&mut self.0, bytes);
-        Ok(())
-    }
-}
-
 impl AsyncRuntime for Runtime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;
     type JoinHandle<T: OptionalSend + 'static> = <TokioRuntime as AsyncRuntime>::JoinHandle<T>;
@@ -78,7 +56,7 @@ impl AsyncRuntime for Runtime {
     type Instant = RaftInstant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = RaftRng;
+    type ThreadLocalRng = random::PlatformRng;
     type Mpsc = <TokioRuntime as AsyncRuntime>::Mpsc;
     type Watch = <TokioRuntime as AsyncRuntime>::Watch;
     type Oneshot = <TokioRuntime as AsyncRuntime>::Oneshot;
@@ -119,8 +97,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(error)
     }
 
-    fn thread_rng() -> RaftRng {
-        RaftRng(random::rng())
+    fn thread_rng() -> random::PlatformRng {
+        random::rng()
     }
 
     fn new(threads: usize) -> Self {

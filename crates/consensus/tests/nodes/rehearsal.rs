@@ -143,7 +143,7 @@ async fn real_restore_does_not_start_with_a_peer_that_is_set_to_rehearse() {
     cluster.wipe(1..=3).await;
     cluster.forms_by_itself = false;
     for id in 1..=3 {
-        set_rehearse_from(&mut cluster, Some(&backup).filter(|_| id == 3));
+        set_rehearse_from(&mut cluster, (id == 3).then_some(&backup));
         cluster.restart(id).await;
     }
     cluster.wait_for_problem(1, "that node belongs to a rehearsal").await;

@@ -17,7 +17,7 @@ use leasehold_proto::stop_queue;
 use leasehold_state_machine::{
     Acquire, GrantOutcome, HolderSummary, LeaseId, Ownership, RequestId, RequestView, Role, StateMachine, Wait,
 };
-use rand::Rng;
+use rand::RngExt;
 
 pub(super) use self::request::{Request, RequestClass};
 use super::anonymous_clients::check_caught_up;

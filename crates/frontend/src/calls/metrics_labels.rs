@@ -14,7 +14,7 @@ use leasehold_consensus::clock::deadline_after;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_state_machine::{ChangeSetting, LEVEL_METRICS_KEY, Operation, Principal, Setting};
-use rand::Rng as _;
+use rand::RngExt as _;
 
 use super::authorization::ALL_NAMESPACES;
 use super::list_scope::ListScope;

@@ -78,7 +78,7 @@ use leasehold_consensus::{Node, Readiness};
 use leasehold_platform::random;
 use leasehold_state_machine::Limits;
 use parking_lot::Mutex;
-use rand::Rng;
+use rand::RngExt;
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures_util::future::FutureExt;
 use leasehold_redis::{Command, Effect, Entry, HeldKey, KeyCommand, Reply, Request, parse};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::{PIPELINE_DEPTH_MAX, Pipeline, RESUME_INTERVAL, Turn};
 

@@ -2,7 +2,7 @@
 
 use leasehold_state_machine::HolderSummary;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use crate::resp::{RespClient, Value, encode_line, encode_request, ok, start_and_connect};
 use crate::server::Server;

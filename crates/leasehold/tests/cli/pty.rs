@@ -111,7 +111,7 @@ impl Terminal {
 
     /// Changes the size, which sends WINCH to the foreground job.
     pub(crate) fn resize(&self, columns: u16, rows: u16) {
-        self.emulator.lock().unwrap().screen_mut().set_size(rows, columns);
+        self.emulator.lock().unwrap().screen_mut().set_size(rows.try_into().unwrap(), columns.try_into().unwrap());
         tcsetwinsize(&self.input, Winsize { ws_row: rows, ws_col: columns, ws_xpixel: 0, ws_ypixel: 0 }).unwrap();
     }
 

@@ -22,7 +22,7 @@ fn open_terminal(cluster: &Cluster, no_color: &str) -> Terminal {
 }
 
 fn rows(screen: &Screen) -> Vec<String> {
-    screen.rows(0, screen.size().1).collect()
+    screen.rows(0, screen.size().1.get()).collect()
 }
 
 fn color_of_row(screen: &Screen, row: usize) -> Color {
@@ -31,7 +31,8 @@ fn color_of_row(screen: &Screen, row: usize) -> Color {
 
 /// Returns whether the footer is in the last row, and no line has wrapped.
 fn fits(screen: &Screen) -> bool {
-    rows(screen).last().unwrap().starts_with("q quits") && (0..screen.size().0).all(|row| !screen.row_wrapped(row))
+    rows(screen).last().unwrap().starts_with("q quits")
+        && (0..screen.size().0.get()).all(|row| !screen.row_wrapped(row))
 }
 
 /// Returns whether the table of locks starts with the stuck one, and shows or counts `total` locks.

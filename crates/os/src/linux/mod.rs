@@ -68,7 +68,7 @@ pub fn exec_ignoring_sigpipe(
         text(name)
     };
     let environment = environment.map(variable).collect::<io::Result<Vec<_>>>()?;
-    Ok(execvpe(&command[0], &command, &environment)?)
+    execvpe(&command[0], &command, &environment).map_err(io::Error::from)
 }
 
 pub(super) fn abstract_address(name: &[u8]) -> io::Result<SocketAddr> {

@@ -6,7 +6,7 @@ use std::io::{self, Read};
 use std::path::Path;
 
 use encoding_rs::{UTF_8, UTF_16BE, UTF_16LE};
-use rand::RngCore as _;
+use rand::Rng as _;
 
 use super::{find_confusable_char, path, unquote};
 use crate::random;

@@ -17,7 +17,7 @@ use leasehold_client::clock::Clock;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format};
 use leasehold_platform::random;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::args::{CopyArgs, MoveArgs};
 use crate::copier::{Copier, QUIET_MIN, in_use};

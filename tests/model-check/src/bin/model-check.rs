@@ -4,8 +4,6 @@
 //! scenario whose name contains a NAME. If an invariant is violated or required coverage is missing, it prints the
 //! details and exits with status 1.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it found")]
-
 use std::process::ExitCode;
 
 use leasehold_model_check::scenarios::{ScenarioSize, all_scenarios};

@@ -2,8 +2,6 @@
 //!
 //! See `cargo run --release -p leasehold-nemesis --bin failover -- --help`. Writes text to stderr and JSON to stdout.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it measured")]
-
 use std::path::PathBuf;
 use std::time::Duration;
 

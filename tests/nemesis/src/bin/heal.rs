@@ -2,8 +2,6 @@
 //!
 //! See `cargo run --release -p leasehold-nemesis --bin heal -- --help`. Writes text to stderr and JSON to stdout.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it measured")]
-
 use anyhow::Result;
 use clap::Parser;
 use clap::builder::RangedU64ValueParser;

@@ -3,8 +3,6 @@
 //! `cargo run --release -p leasehold-nemesis --bin nemesis -- --seed S --minutes M` performs one run, and `-- --short
 //! --runs 20` performs many short ones. See `leasehold_nemesis`.
 
-#![expect(clippy::print_stdout, reason = "prints the path of its report")]
-
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Clock faults.
 
 use anyhow::Result;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 use super::super::fault::NemesisFault;

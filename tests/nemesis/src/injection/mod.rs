@@ -14,7 +14,7 @@ use anyhow::Result;
 use leasehold_local_cluster::LocalNode;
 use leasehold_testkit::clock::Moment;
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::net::TcpStream;
 
 use super::cpu_contention::AdaptiveDeadline;

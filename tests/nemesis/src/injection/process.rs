@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rustix::process::Signal;
 use tokio::net::TcpStream;

@@ -300,7 +300,7 @@ fn four_way_deadlock_is_reported_only_with_actors() {
     for with_actors in [true, false] {
         let mut harness = Harness::bootstrapped();
         let names = ["a", "b", "c", "d"];
-        let actor = Some("task").filter(|_| with_actors);
+        let actor = with_actors.then_some("task");
         for (number, name) in names.iter().enumerate() {
             harness.open_session(0, number as u128, 60_000);
             expect_token(&harness.acquire_in_session(0, number as u128, actor, name, EXCLUSIVE, Wait::Try));

@@ -4,8 +4,6 @@
 //! `cargo run --release -p leasehold-seeded-bugs --bin seeded-bugs` prints a table to stdout. The exit code is 1 if a bug
 //! is not caught, and 70 if a patch does not apply or build, or if the tests fail on the unpatched sources.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it found")]
-
 use std::path::PathBuf;
 use std::process::ExitCode;
 

@@ -8,13 +8,13 @@ use std::time::Duration;
 use leasehold_client::{CancellationToken, ClientOptions, OwningSide, RedisMove, SetRedisMoveRequest};
 use leasehold_state_machine::{EventKind, LossReason};
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::time::sleep;
 
 use crate::clock::HostClock;
 use crate::host::client_options;
 use crate::monitor::Monitor;
+use crate::random::SeededRng;
 use crate::timeline::{NAMESPACE, Timeline};
 
 pub(super) const HOST_NAME: &str = "closer";
@@ -29,7 +29,7 @@ pub(super) struct Closer {
 
 impl Closer {
     pub(super) async fn run(self, monitor: Monitor, seed: u64, stop: CancellationToken) -> turmoil::Result {
-        let (mut random, mut options) = (StdRng::seed_from_u64(seed), client_options(HostClock::default()));
+        let (mut random, mut options) = (SeededRng::seed_from_u64(seed), client_options(HostClock::default()));
         options.call_timeout = Duration::from_millis(700);
         for version in (1..).step_by(2) {
             if stop.run_until_cancelled(sleep(Duration::from_millis(random.random_range(300..2_500)))).await.is_none() {

@@ -19,8 +19,7 @@ use futures_util::future::join_all;
 use leasehold_client::CancellationToken;
 use leasehold_testkit::checker::UnrecordedGrant;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use self::call::{ClientKind, OwnerCall};
@@ -29,6 +28,7 @@ pub(super) use self::dapr::{LOCK_PREFIX, dapr_store};
 use self::worker::OwnerWorker;
 use super::monitor::Monitor;
 use super::timeline::Timeline;
+use crate::random::SeededRng;
 
 pub(super) const HOSTS: [&str; 2] = ["by-owner-0", "by-owner-1"];
 
@@ -48,7 +48,7 @@ impl OwnerClients {
     }
 
     /// Adds the client hosts, which run until `stop`. If they are restarted after that, they use only their own locks.
-    pub(super) fn add_hosts(&self, sim: &mut Sim<'_>, random: &mut StdRng, stop: &CancellationToken) {
+    pub(super) fn add_hosts(&self, sim: &mut Sim<'_>, random: &mut SeededRng, stop: &CancellationToken) {
         for (host, dapr) in HOSTS.into_iter().zip([ClientKind::DaprGrpc, ClientKind::DaprHttp]) {
             let (seed, clients, stop) = (random.random(), self.clone(), stop.clone());
             sim.host(host, move || {
@@ -58,7 +58,7 @@ impl OwnerClients {
     }
 
     /// In half of the runs, adds a host that closes and opens the namespace until `stop`.
-    pub(super) fn add_closer(&self, sim: &mut Sim<'_>, random: &mut StdRng, stop: &CancellationToken) {
+    pub(super) fn add_closer(&self, sim: &mut Sim<'_>, random: &mut SeededRng, stop: &CancellationToken) {
         if random.random() {
             let (seed, closer, monitor, stop) =
                 (random.random(), self.closer.clone(), self.monitor.clone(), stop.clone());
@@ -67,9 +67,9 @@ impl OwnerClients {
     }
 
     async fn run(self, host: &str, kinds: [ClientKind; 3], seed: u64, stop: CancellationToken) -> turmoil::Result {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut random = SeededRng::seed_from_u64(seed);
         let workers = kinds.into_iter().enumerate().map(|(number, kind)| {
-            OwnerWorker::new(&self, kind, format!("{host}-{number}"), StdRng::from_rng(&mut random))
+            OwnerWorker::new(&self, kind, format!("{host}-{number}"), SeededRng::from_rng(&mut random))
         });
         if stop.is_cancelled() {
             join_all(workers.map(OwnerWorker::run_on_own_lock)).await;

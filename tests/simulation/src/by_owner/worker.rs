@@ -6,8 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use leasehold_state_machine::{FencingToken, HolderSummary};
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use rand::seq::SliceRandom;
 use tokio::time::{sleep, timeout};
 
@@ -15,6 +14,7 @@ use super::call::{Action, Change, ClientKind, OwnerCall, OwnerRequest, OwnerResp
 use super::dapr::DaprConnections;
 use super::redis::RedisConnections;
 use super::{LOCK_PREFIX, OwnerClients};
+use crate::random::SeededRng;
 use crate::timeline::NAMESPACE;
 use crate::topology::initial_node_count;
 
@@ -32,7 +32,7 @@ pub(super) struct OwnerWorker<'a> {
     kind: ClientKind,
     owner: String,
     ttl_ms: u64,
-    random: StdRng,
+    random: SeededRng,
     redis: RedisConnections,
     dapr: DaprConnections,
     /// The highest applied index when the previous response arrived.
@@ -40,7 +40,7 @@ pub(super) struct OwnerWorker<'a> {
 }
 
 impl<'a> OwnerWorker<'a> {
-    pub(super) fn new(clients: &'a OwnerClients, kind: ClientKind, owner: String, mut random: StdRng) -> Self {
+    pub(super) fn new(clients: &'a OwnerClients, kind: ClientKind, owner: String, mut random: SeededRng) -> Self {
         // Dapr counts in whole seconds.
         let ttl_ms = random.random_range(1..=2) * 1_000;
         let (redis, dapr) = (RedisConnections::new(), DaprConnections::new());

@@ -19,8 +19,7 @@ use leasehold_client::CancellationToken;
 use leasehold_testkit::checker::UnrecordedGrant;
 use leasehold_testkit::history::Record;
 use parking_lot::Mutex;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use self::call::{Protocol, Round};
@@ -30,6 +29,7 @@ use self::logged_hold::holds_by_owner;
 use self::worker::MutexWorker;
 use super::monitor::Monitor;
 use super::timeline::Timeline;
+use crate::random::SeededRng;
 
 pub(super) const HOSTS: [&str; 2] = ["mutex-0", "mutex-1"];
 /// The workers of each host. Those with gRPC share their connections.
@@ -52,7 +52,7 @@ impl MutexClients {
     }
 
     /// Adds the client hosts, which run until `stop`.
-    pub(super) fn add_hosts(&self, sim: &mut Sim<'_>, mut random: StdRng, stop: &CancellationToken) {
+    pub(super) fn add_hosts(&self, sim: &mut Sim<'_>, mut random: SeededRng, stop: &CancellationToken) {
         for host in HOSTS {
             let (seed, clients, stop) = (random.random(), self.clone(), stop.clone());
             sim.host(host, move || clients.clone().run(seed, stop.clone()));
@@ -60,9 +60,9 @@ impl MutexClients {
     }
 
     async fn run(self, seed: u64, stop: CancellationToken) -> turmoil::Result {
-        let (mut random, connector) = (StdRng::seed_from_u64(seed), Connector::new());
+        let (mut random, connector) = (SeededRng::seed_from_u64(seed), Connector::new());
         let workers =
-            WORKERS.map(|protocol| MutexWorker::new(&self, &connector, protocol, StdRng::from_rng(&mut random)));
+            WORKERS.map(|protocol| MutexWorker::new(&self, &connector, protocol, SeededRng::from_rng(&mut random)));
         stop.run_until_cancelled(join_all(workers.into_iter().map(MutexWorker::run))).await;
         Ok(())
     }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use leasehold_state_machine::Mode;
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use tokio::time::{sleep, timeout};
 
 use super::MutexClients;
 use super::call::{CallEnd, LockRequest, Method, MutexCall, Protocol, Reply, Round, Success, Wait};
 use super::connection::Connector;
 use crate::by_owner::LOCK_PREFIX;
+use crate::random::SeededRng;
 use crate::topology::initial_node_count;
 
 /// Number of locks that only these clients use. The native clients' locks are rarely free.
@@ -33,7 +33,7 @@ pub(super) struct MutexWorker<'a> {
     clients: &'a MutexClients,
     connector: &'a Connector,
     protocol: Protocol,
-    random: StdRng,
+    random: SeededRng,
 }
 
 /// A lock that the client has acquired.
@@ -45,7 +45,12 @@ struct HeldLock {
 }
 
 impl<'a> MutexWorker<'a> {
-    pub(super) fn new(clients: &'a MutexClients, connector: &'a Connector, protocol: Protocol, random: StdRng) -> Self {
+    pub(super) fn new(
+        clients: &'a MutexClients,
+        connector: &'a Connector,
+        protocol: Protocol,
+        random: SeededRng,
+    ) -> Self {
         Self { clients, connector, protocol, random }
     }
 

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use leasehold_client::{Acquisition, Client, ClientOptions, Wait};
 use leasehold_consensus::Tuning;
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 use serde::{Deserialize, Serialize};
 
@@ -62,7 +62,7 @@ impl PersistentFaultRun<'_, '_> {
         }
         let count = if self.random.random_ratio(3, 4) { self.failures_tolerated() } else { 1 };
         let followers = self.probes.keys().copied().filter(|id| *id != leader);
-        self.lagging = followers.choose_multiple(&mut self.random, count);
+        self.lagging = followers.sample(&mut self.random, count);
         for id in &self.lagging {
             self.run.env.crash_node(*id, CrashKind::ProcessKill, u64::MAX);
         }

@@ -4,12 +4,12 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 
-use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde::Serialize;
 
 use super::{Backlog, Question};
+use crate::random::SeededRng;
 use crate::{InjectedFault, SimFault, SimOptions, TargetRole};
 
 /// Mixed into the seed so that these choices are independent of each other and of the rest of the run.
@@ -91,20 +91,20 @@ pub(crate) struct Plan {
     /// Whether one node or all nodes are at their memory limit when the question is asked.
     pub(super) lacks_memory: bool,
     /// For the remaining choices.
-    pub(super) random: StdRng,
+    pub(super) random: SeededRng,
 }
 
 impl Plan {
     /// Returns the scenario that checks the service, which half of the seeds have. A fifth of the others have slow
     /// storage instead.
     pub(crate) fn for_service(options: &SimOptions, voters: usize) -> Option<Self> {
-        let mut random = StdRng::seed_from_u64(options.seed ^ SERVICE_SALT);
+        let mut random = SeededRng::seed_from_u64(options.seed ^ SERVICE_SALT);
         let is_drawn = random.random_ratio(1, 2) && options.only_fault.is_none();
         let is_free = !is_drawn && options.only_fault.is_none() && options.backlog.is_none();
         let is_allowed = is_free && !options.excluded_faults.contains(&SimFault::VerySlowDisk);
         let has_slow_storage = match options.persistent_fault {
             Some(forced) => forced == SLOW_STORAGE,
-            None => is_allowed && StdRng::seed_from_u64(options.seed ^ STORAGE_SALT).random_ratio(1, 5),
+            None => is_allowed && SeededRng::seed_from_u64(options.seed ^ STORAGE_SALT).random_ratio(1, 5),
         };
         if has_slow_storage && voters >= 3 {
             let (check, backlog) = (Check::SlowStorage, Backlog::None);
@@ -116,7 +116,7 @@ impl Plan {
 
     /// Returns the scenario that checks an answer. A fifth of those have no fault.
     pub(crate) fn for_question(options: &SimOptions, voters: usize) -> Option<Self> {
-        let mut random = StdRng::seed_from_u64(options.seed ^ QUESTION_SALT);
+        let mut random = SeededRng::seed_from_u64(options.seed ^ QUESTION_SALT);
         let drawn =
             *[Question::Health, Question::CanStop, Question::CanStopWait, Question::Remove].choose(&mut random)?;
         let question = options.question.or(options.only_fault.is_none().then_some(drawn))?;
@@ -126,10 +126,10 @@ impl Plan {
 
     /// Returns the scenario that checks the healthy majority. In a quarter of the seeds, it has a series of rounds.
     pub(crate) fn for_majority(options: &SimOptions, voters: usize) -> Option<Self> {
-        let mut random = StdRng::seed_from_u64(options.seed ^ MAJORITY_SALT);
+        let mut random = SeededRng::seed_from_u64(options.seed ^ MAJORITY_SALT);
         let drawn = if random.random_ratio(1, 4) { random.random_range(SERIES_ROUNDS) } else { 1 };
         let rounds = options.rounds.or(options.only_fault.is_none().then_some(drawn))?;
-        let mut lag = StdRng::seed_from_u64(options.seed ^ MAJORITY_SALT ^ COMPOUND_SALT);
+        let mut lag = SeededRng::seed_from_u64(options.seed ^ MAJORITY_SALT ^ COMPOUND_SALT);
         let (check, backlog) = (Check::Majority { rounds }, draw_backlog(options, voters, 6, &mut lag));
         (rounds > 0 && voters >= 3).then_some(Self { faults: Vec::new(), backlog, check, lacks_memory: false, random })
     }
@@ -138,7 +138,7 @@ impl Plan {
         self.backlog != Backlog::None
     }
 
-    fn draw(options: &SimOptions, voters: usize, question: Question, has_fault: bool, mut random: StdRng) -> Self {
+    fn draw(options: &SimOptions, voters: usize, question: Question, has_fault: bool, mut random: SeededRng) -> Self {
         // Fewer than three voters cannot spare a node, but health must still report one that is sick.
         let fits = |injected: InjectedFault| match injected.fault {
             _ if voters >= 3 || injected.role == TargetRole::Cluster => true,
@@ -147,7 +147,7 @@ impl Plan {
         };
         let is_allowed = |injected: InjectedFault| fits(injected) && !options.excluded_faults.contains(&injected.fault);
         let first = draw_fault(&mut random, fits).filter(|first| is_allowed(*first));
-        let mut compound = StdRng::seed_from_u64(random.clone().random::<u64>() ^ COMPOUND_SALT);
+        let mut compound = SeededRng::seed_from_u64(random.clone().random::<u64>() ^ COMPOUND_SALT);
         let second = draw_fault(&mut compound, |injected| injected.role == TargetRole::Follower);
         let has_second = compound.random();
         let second = second.filter(|second| has_second && is_allowed(*second));
@@ -168,13 +168,13 @@ impl Plan {
     }
 }
 
-fn draw_backlog(options: &SimOptions, voters: usize, one_in: u32, random: &mut StdRng) -> Backlog {
+fn draw_backlog(options: &SimOptions, voters: usize, one_in: u32, random: &mut SeededRng) -> Backlog {
     let drawn = [Backlog::FewEntries, Backlog::Log, Backlog::Snapshot][random.random_range(0..3)];
     let is_drawn = random.random_ratio(1, one_in) && options.only_fault.is_none();
     options.backlog.or(is_drawn.then_some(drawn)).filter(|_| voters >= 3).unwrap_or(Backlog::None)
 }
 
-fn draw_fault(random: &mut StdRng, include: impl Fn(InjectedFault) -> bool) -> Option<InjectedFault> {
+fn draw_fault(random: &mut SeededRng, include: impl Fn(InjectedFault) -> bool) -> Option<InjectedFault> {
     let candidates = CANDIDATES.map(|(fault, role, weight)| (InjectedFault { fault, role }, weight));
     let drawn = candidates.choose_weighted(random, |(injected, weight)| if include(*injected) { *weight } else { 0 });
     drawn.ok().map(|(injected, _)| *injected)

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::PersistentFaultRun;
@@ -90,7 +90,7 @@ impl PersistentFaultRun<'_, '_> {
         let node_count = self.random.random_range(1..=self.failures_tolerated());
         let mut draw = || {
             let count = self.random.random_range(1..=FAULTS_PER_NODE_MAX);
-            let drawn = FAULTS.choose_multiple_weighted(&mut self.random, count, |(_, weight)| *weight)?;
+            let drawn = FAULTS.sample_weighted(&mut self.random, count, |(_, weight)| *weight)?;
             let mut faults: Vec<SimFault> = drawn.map(|(fault, _)| *fault).collect();
             faults.retain(|fault| !self.run.env.options.excluded_faults.contains(fault));
             faults.shuffle(&mut self.random);

@@ -26,8 +26,7 @@ use futures_util::future::join_all;
 use leasehold_client::{CancellationToken, ClientOptions, transfer_leader};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::workload::WireRecorder;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use rand::seq::IteratorRandom;
 
 pub use self::backlog::Backlog;
@@ -43,6 +42,7 @@ use super::faults::SimFault;
 use super::host::grpc_endpoint;
 use super::run::{InjectedFault, ScheduledFault, SimRun, TargetRole};
 use super::{bandwidth, revocation_probe};
+use crate::random::SeededRng;
 
 /// Hosts whose names start with this have the cluster secret, so they are served even if access tokens are required.
 pub(super) const HOST_NAME: &str = "probe";
@@ -76,7 +76,7 @@ impl SimRun<'_> {
 struct PersistentFaultRun<'a, 'sim> {
     run: &'a mut SimRun<'sim>,
     plan: Plan,
-    random: StdRng,
+    random: SeededRng,
     /// The host of the probes.
     host: &'static str,
     probes: BTreeMap<u64, NodeProbe>,

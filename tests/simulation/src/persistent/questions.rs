@@ -10,7 +10,7 @@ use leasehold_command_io::exit::Exit;
 use leasehold_commands::health::{HealthReport, StopCheck, Verdict};
 use leasehold_platform::simulation;
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
+use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use serde::{Deserialize, Serialize};
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
+use rand::RngExt;
 
 use super::PersistentFaultRun;
 use super::expectations::Scenario;

@@ -10,8 +10,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use futures_util::{SinkExt, StreamExt};
 use leasehold_platform::net::{ByteStream, Dial};
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -24,6 +23,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 
 use crate::host::http_address;
 use crate::net::SimNetwork;
+use crate::random::SeededRng;
 use crate::topology::initial_node_count;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -127,11 +127,11 @@ async fn multiplex_requests(mut socket: Socket, mut queue: mpsc::UnboundedReceiv
 /// Provides the connection that all workers on a host share. Each new connection goes to a random node.
 pub(super) struct Connector {
     network: SimNetwork,
-    state: Mutex<(StdRng, Option<Rc<Connection>>)>,
+    state: Mutex<(SeededRng, Option<Rc<Connection>>)>,
 }
 
 impl Connector {
-    pub(super) fn new(random: StdRng) -> Self {
+    pub(super) fn new(random: SeededRng) -> Self {
         Self { network: SimNetwork::without_latency(), state: Mutex::new((random, None)) }
     }
 

@@ -8,30 +8,30 @@ mod worker;
 
 use futures_util::future::join_all;
 use leasehold_client::CancellationToken;
-use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 pub(super) use self::checker::HoldChecker;
 pub use self::checker::WebSocketEvent;
 use self::connection::Connector;
 use self::worker::HoldWorker;
+use crate::random::SeededRng;
 
 pub(super) const HOSTS: [&str; 2] = ["websocket-0", "websocket-1"];
 const WORKERS_PER_HOST: usize = 4;
 
 /// Adds the client hosts, which run until `stop`.
-pub(super) fn add_hosts(sim: &mut Sim<'_>, mut random: StdRng, checker: &HoldChecker, stop: &CancellationToken) {
+pub(super) fn add_hosts(sim: &mut Sim<'_>, mut random: SeededRng, checker: &HoldChecker, stop: &CancellationToken) {
     for host in HOSTS {
         let (seed, checker, stop) = (random.random(), checker.clone(), stop.clone());
-        sim.host(host, move || run_host(StdRng::seed_from_u64(seed), checker.clone(), stop.clone()));
+        sim.host(host, move || run_host(SeededRng::seed_from_u64(seed), checker.clone(), stop.clone()));
     }
 }
 
-async fn run_host(mut random: StdRng, checker: HoldChecker, stop: CancellationToken) -> turmoil::Result {
-    let connector = Connector::new(StdRng::from_rng(&mut random));
+async fn run_host(mut random: SeededRng, checker: HoldChecker, stop: CancellationToken) -> turmoil::Result {
+    let connector = Connector::new(SeededRng::from_rng(&mut random));
     let workers =
-        (0..WORKERS_PER_HOST).map(|_| HoldWorker::new(&connector, &checker, StdRng::from_rng(&mut random)).run());
+        (0..WORKERS_PER_HOST).map(|_| HoldWorker::new(&connector, &checker, SeededRng::from_rng(&mut random)).run());
     stop.run_until_cancelled(join_all(workers)).await;
     Ok(())
 }

@@ -6,14 +6,14 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use leasehold_testkit::clock::Moment;
-use rand::Rng;
-use rand::rngs::StdRng;
+use rand::RngExt;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
 use super::checker::{HoldChecker, WebSocketEvent};
 use super::connection::{Connection, Connector};
+use crate::random::SeededRng;
 
 const LOCK_COUNT: u32 = 3;
 const TTLS_MS: [u64; 3] = [400, 900, 2_400];
@@ -38,11 +38,11 @@ struct Grant {
 pub(super) struct HoldWorker<'a> {
     connector: &'a Connector,
     checker: &'a HoldChecker,
-    random: StdRng,
+    random: SeededRng,
 }
 
 impl<'a> HoldWorker<'a> {
-    pub(super) fn new(connector: &'a Connector, checker: &'a HoldChecker, random: StdRng) -> Self {
+    pub(super) fn new(connector: &'a Connector, checker: &'a HoldChecker, random: SeededRng) -> Self {
         Self { connector, checker, random }
     }
 

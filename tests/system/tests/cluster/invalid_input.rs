@@ -13,7 +13,7 @@ use leasehold_proto::v1::{self, AcquireRequest, LockRequest, ReleaseRequest, Ren
 use leasehold_system_tests::{acquire_cluster_permit, test_seed};
 use leasehold_testkit::cluster::{Cluster, ClusterOptions, leasehold_binary};
 use rand::rngs::StdRng;
-use rand::{Rng, RngCore, SeedableRng};
+use rand::{Rng, RngExt, SeedableRng};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 use tonic_types::StatusExt;

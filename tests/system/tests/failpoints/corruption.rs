@@ -5,7 +5,7 @@ use anyhow::{Context, Result, ensure};
 use leasehold_testkit::checker::Invariant::{C1, C2, C6, C7, C11};
 use leasehold_testkit::cluster::{ExitOrCondition, StatusClient};
 use leasehold_testkit::corruption::{Corruption, DataFile, copy_dir};
-use rand::Rng;
+use rand::RngExt;
 
 use super::harness::{Harness, frequent_snapshot_options, report_outcome};
 

@@ -78,7 +78,7 @@ async fn survives_faults_during_deferral() -> Result<()> {
     for (point, stage) in CASES {
         for effect in choose_effects(point, &mut harness.rng) {
             let nodes = [harness.run.cluster.wait_for_leader().await?, harness.random_follower().await?];
-            for node in nodes.choose_multiple(&mut harness.rng, if is_full_sweep() { 2 } else { 1 }).copied() {
+            for node in nodes.sample(&mut harness.rng, if is_full_sweep() { 2 } else { 1 }).copied() {
                 let fault = harness.run.begin_fault(point, Some(node));
                 harness.arm_at_stage(node, *stage, point, effect.action()).await?;
                 let outcome = harness.wait_for_failpoint_and_heal(&[node], point, effect, &[]).await?;

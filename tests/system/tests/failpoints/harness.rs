@@ -11,7 +11,7 @@ use leasehold_testkit::cluster::{ClusterOptions, ExitOrCondition, StatusClient};
 use leasehold_testkit::failpoints::FailpointClient;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 /// Maximum number of concurrent clusters, chosen to suit a small machine.
@@ -252,7 +252,6 @@ pub(crate) fn report_failpoint(point: &str, effect: FailpointEffect, outcome: &s
 }
 
 /// Prints one line with an action and its outcome.
-#[expect(clippy::print_stderr, reason = "prints the table of failpoint results")]
 pub(crate) fn report_outcome(description: &str, outcome: &str) {
     eprintln!("{description} | {outcome}");
 }

@@ -5,7 +5,7 @@ use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C11};
 use leasehold_testkit::checker::Report;
 use leasehold_testkit::cluster::{ClusterOptions, ExitOrCondition, Node};
 use leasehold_testkit::disk::{DISK_BYTES_DEFAULT, skip_without_disks};
-use rand::Rng;
+use rand::RngExt;
 
 use super::harness::{EXIT_INTERNAL, Harness, frequent_snapshot_options, report_outcome};
 

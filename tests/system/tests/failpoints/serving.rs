@@ -75,7 +75,7 @@ async fn run_every_second_case(test: &str, first: usize) -> Result<()> {
                 TargetNodes::Leader => vec![vec![leader]],
                 TargetNodes::Follower => vec![vec![follower]],
                 TargetNodes::Any if is_full_sweep() => vec![vec![leader], vec![follower]],
-                TargetNodes::Any => vec![vec![if rand::Rng::random(&mut harness.rng) { leader } else { follower }]],
+                TargetNodes::Any => vec![vec![if rand::RngExt::random(&mut harness.rng) { leader } else { follower }]],
                 TargetNodes::AllNodes => vec![harness.run.cluster.ids()],
                 TargetNodes::AllFollowers => vec![followers],
             };

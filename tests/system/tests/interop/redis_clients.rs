@@ -441,7 +441,6 @@ pub(crate) async fn sentinel_master(cluster: &Cluster) -> Result<u64> {
     ids.into_iter().find(|id| reply.ends_with(&port(id))).with_context(|| format!("{reply:?} is no node"))
 }
 
-#[expect(clippy::print_stderr, reason = "prints the results")]
 fn print_hold_summary(holds: &[Hold]) {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for hold in holds {

@@ -225,7 +225,6 @@ async fn load_script_shas(redis: &str) -> Result<Vec<String>> {
     Ok(shas)
 }
 
-#[expect(clippy::print_stderr, reason = "prints the comparison summary")]
 async fn compare_with_nodes(test: &str, nodes: u64, seeds: impl Iterator<Item = u64>) -> Result<()> {
     let Some(server) = tools::find_redis_server()? else { return Ok(()) };
     let _permit = acquire_cluster_permit().await;

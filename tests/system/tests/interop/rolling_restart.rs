@@ -38,7 +38,6 @@ fn start_libraries(sentinels: &[String]) -> Result<Vec<Program>> {
 }
 
 /// Stops the program and returns its errors.
-#[expect(clippy::print_stderr, reason = "prints the results")]
 async fn collect_errors(program: Program, server: &str) -> Result<Vec<String>> {
     let name = program.name().to_owned();
     let (passed, errors): (Vec<_>, Vec<_>) =

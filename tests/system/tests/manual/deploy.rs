@@ -111,7 +111,6 @@ fn image_tags_match_crate_version() -> Result<()> {
 }
 
 /// Runs a script of tests/scripts/deploy, which must either finish or report that it was skipped.
-#[expect(clippy::print_stderr, reason = "the test harness captures it")]
 fn run_script(name: &str, arguments: &[&str]) -> Result<()> {
     let mut script = Command::new(workspace_root().join("tests/scripts/deploy").join(name));
     script.args(arguments).env("LEASEHOLD_BIN", leasehold_binary()?);

@@ -66,10 +66,10 @@ fn run_until(command: &mut Command, is_done: impl Fn(&str) -> bool) -> RunOutput
 
 fn has_python() -> bool {
     let check =
-        Command::new("python3").args(["-c", "import sqlite3, sys; sys.exit(sys.version_info < (3, 9))"]).status();
+        Command::new("python3").args(["-c", "import sqlite3, sys; sys.exit(sys.version_info < (3, 15))"]).status();
     let found = check.is_ok_and(|status| status.success());
     if !found {
-        report_skipped("this test of `leasehold chaos` needs Python 3.9 with SQLite");
+        report_skipped("this test of `leasehold chaos` needs Python 3.15 with SQLite");
     }
     found
 }

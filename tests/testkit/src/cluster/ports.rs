@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, bail};
-use rand::Rng;
+use rand::RngExt;
 
 /// Ports to allocate from. They are below Linux's ephemeral range, so that an outgoing connection cannot take a node's
 /// port while the node is down.

@@ -139,7 +139,6 @@ impl Disk {
 }
 
 impl Drop for Disk {
-    #[expect(clippy::print_stderr, reason = "reports what the test leaves on the machine")]
     fn drop(&mut self) {
         let removed = self.unmount().and_then(|()| fs::remove_dir_all(&self.dir).context("it is unmounted"));
         if let Err(error) = removed {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use leasehold_client::{ClientOptions, Observer};
 use leasehold_platform::random;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
-use rand::Rng;
+use rand::RngExt;
 use tonic::{Code, Request, Response, Status};
 use tonic_types::StatusExt;
 

@@ -9,7 +9,7 @@ use leasehold_platform::random;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::{self, answer::Answer, operation::Operation};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 

@@ -11,7 +11,7 @@ use leasehold_consensus::clock::time_until;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
-use rand::Rng;
+use rand::RngExt;
 use tokio::time::Instant;
 
 use super::validity::Validity;

@@ -9,7 +9,7 @@ use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_redis::names::{self, encode_hold_count};
 use leasehold_redis::{CountChange, Effect, Evaluation, NewLatch, OWN_CONNECTION_HINT};
 use leasehold_state_machine::{DeleteLatch, GrantChange, HeldLock, SetLatch, UpdateGrant};
-use rand::Rng;
+use rand::RngExt;
 
 use super::CommandContext;
 use super::snapshot::{LockSnapshot, hold_count};

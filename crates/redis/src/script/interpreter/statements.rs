@@ -24,9 +24,9 @@ impl Interpreter<'_> {
         self.charge_memory(function.slot_count * size_of::<usize>())?;
         let mut frame = Frame { slots: vec![0; function.slot_count], upvalues };
         let mut arguments = arguments.into_iter();
-        for slot in 0..function.parameter_count {
+        for slot in &mut frame.slots[..function.parameter_count] {
             let argument = arguments.next().unwrap_or(Value::Nil);
-            frame.slots[slot] = self.new_cell(argument)?;
+            *slot = self.new_cell(argument)?;
         }
         match self.run_nested(|interpreter| interpreter.run_block(&function.body, &mut frame))? {
             Flow::Return(results) => Ok(results),

@@ -1,8 +1,6 @@
 //! Simulates entire clusters over a range of seeds: `cargo run --release -p leasehold-simulation --bin sim -- --seeds N
 //! --steps M`.
 
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "a program that prints what it found")]
-
 mod arguments;
 mod runner;
 mod summary;

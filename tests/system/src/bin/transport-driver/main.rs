@@ -1,5 +1,4 @@
 //! The Rust driver for the client suite. tests/clients/README.md describes its protocol.
-#![expect(clippy::print_stdout, reason = "the events go to standard output")]
 
 mod shutdown;
 

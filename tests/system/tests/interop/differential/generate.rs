@@ -2,7 +2,7 @@
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::fixed_commands::{CONNECTION_COMMANDS, INVALID_COMMANDS};
 use super::known_differences::KnownDifference;
@@ -164,7 +164,7 @@ impl CommandGenerator {
     }
 
     fn distinct_keys(&mut self, count: usize) -> Vec<String> {
-        self.all_keys().choose_multiple(&mut self.rng, count).cloned().collect()
+        self.all_keys().sample(&mut self.rng, count).cloned().collect()
     }
 
     fn random_owner(&mut self) -> String {

@@ -20,7 +20,7 @@ use leasehold_testkit::cluster::{dialer_from_secret, eventually};
 use leasehold_testkit::third_party::{RedisServer, RespConnection, tools};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 use tokio::time::{sleep, timeout};

@@ -1,5 +1,4 @@
 //! Runs docs/migrate.md with a real Redis and HAProxy, while redis-py and Redisson use their locks.
-#![expect(clippy::print_stderr, reason = "prints the results")]
 
 mod application;
 mod careless;

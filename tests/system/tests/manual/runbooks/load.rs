@@ -55,7 +55,6 @@ impl BackgroundLoad {
     }
 
     /// Stops the load. Returns an error if any call failed or any lock was lost.
-    #[expect(clippy::print_stderr, reason = "prints the longest wait")]
     pub(crate) async fn finish(mut self, phase: &str) -> Result<()> {
         self.stop.store(true, Ordering::Relaxed);
         let mut total = CallStats::default();

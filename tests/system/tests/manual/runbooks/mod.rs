@@ -66,7 +66,6 @@ async fn run_and_check(deployment: &mut Deployment, runbook: &mut Runbook) -> Re
 }
 
 /// Runs the runbooks in order on one cluster.
-#[expect(clippy::print_stderr, reason = "prints which runbooks were run")]
 async fn run_all_runbooks(mut deployment: Deployment, runbooks: impl Iterator<Item = Runbook>) -> Result<()> {
     let mut problems = Vec::new();
     let runbooks = runbooks.filter(|it| ![ZONE_RUNBOOK, SURVIVOR_RUNBOOK].contains(&it.heading.as_str()));

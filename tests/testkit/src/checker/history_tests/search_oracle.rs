@@ -4,7 +4,7 @@
 use leasehold_checker::checks::linearizable::model::{LockModel, Operation};
 use leasehold_checker::checks::linearizable::search::{SearchResult, TimedOperation, search};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
 use crate::clock::Moment;

@@ -7,7 +7,7 @@ use leasehold_consensus::Completion;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
-use rand::Rng;
+use rand::RngExt;
 
 use super::message::{Operation, Request, ResponseBuffer};
 use crate::auth::ClientContext;
