@@ -13,7 +13,7 @@ concurrency:
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 env:
   # Pinned, so that the lints of a new Rust release do not fail an unrelated change.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   LEASEHOLD_CLIENTS_REQUIRED: "1"
   # .ci/run works in place only in such a directory, and the cache needs a fixed path.
   CHECKOUT: /tmp/a checkout

@@ -11,7 +11,7 @@ permissions:
 concurrency: release-${{ github.event_name == 'push' && github.ref || 'rehearsal' }}
 env:
   # The version of ci.yml.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   # Makes a skipped check an error.
   LEASEHOLD_CLIENTS_REQUIRED: "1"
 jobs:
@@ -43,6 +43,10 @@ jobs:
           # The check of the .deb upgrades from the last release.
           fetch-depth: 0
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --component llvm-tools
+      # The profile-guided build runs the Python client.
+      - uses: actions/setup-python@v7
+        with:
+          python-version: "3.15"
       - run: python3 deploy/package --out target/packages
       - run: >
           sudo --preserve-env=HOME,RUSTUP_TOOLCHAIN,LEASEHOLD_CLIENTS_REQUIRED env "PATH=$PATH"
@@ -61,7 +65,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/tools
-      # The runner has Helm and Maven.
+      # The runner has Helm.
       - run: sudo apt-get update -qq && sudo apt-get install -qq -y skopeo umoci qemu-user
       - uses: actions/download-artifact@v8
         with:

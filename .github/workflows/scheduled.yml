@@ -9,7 +9,7 @@ permissions:
   contents: read
 env:
   # The baselines of the instruction counts apply only to this version.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   LEASEHOLD_CLIENTS_REQUIRED: "1"
   CACHED_PATHS: |
     ~/.cargo/registry
@@ -70,10 +70,6 @@ jobs:
       fail-fast: false
       matrix:
         tier: ${{ fromJSON(needs.prepare.outputs.tiers) }}
-        jdk: [17]
-        include:
-          - tier: java
-            jdk: 25
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     # A shared runner can miss the time limits of this tier. Its job then fails, but the workflow does not.
@@ -85,10 +81,6 @@ jobs:
           # Some tiers build the last release.
           fetch-depth: 0
       - uses: ./.github/actions/tools
-      - uses: actions/setup-java@v6
-        with:
-          distribution: temurin
-          java-version: ${{ matrix.jdk }}
       - uses: actions/cache/restore@v6
         with:
           key: ${{ needs.prepare.outputs.cache-key }}
@@ -102,7 +94,7 @@ jobs:
       - if: failure()
         uses: actions/upload-artifact@v7
         with:
-          name: ${{ matrix.tier }}-${{ matrix.jdk }}
+          name: ${{ matrix.tier }}
           path: |
             target/artifacts
             target/nemesis

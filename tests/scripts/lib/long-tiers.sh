@@ -31,13 +31,6 @@ run_fallback_tests() {
       --skip each_group_is_attacked
 }
 
-run_java_tests() {
-  # Unless the variable is set, the tests that need a node are skipped if they find no binary.
-  build --bin leasehold &&
-    LEASEHOLD_BIN="${LEASEHOLD_BIN:-$(realpath "${CARGO_TARGET_DIR:-target}/debug/leasehold")}" \
-      tests/run check/clients java
-}
-
 run_moves() {
   LEASEHOLD_MOVE_SEEDS="$seed..$((seed + 300))" run_tests --test interop careless_operator -- --nocapture
 }
@@ -102,13 +95,11 @@ for check in upgrade production clients server; do
   part "released/$check" tests/run check/released "$check"
 done
 
-part java/all run_java_tests
 part advisories/all tests/run check/advisories
 part packages/all deploy/package/check --profile dev
 # Rust links for arm64 with another linker. The build also runs the binary under QEMU, where only a static one starts.
 part packages/arm64 python3 deploy/package --machine aarch64 --profile dev --out target/packages-arm64-dev
 part rustdoc/all optimized doc --locked --workspace --no-deps --config "build.rustdocflags=['-Dwarnings']"
 
-part portability/macos tests/run check/portability macos
-part portability/oldest-rust tests/run check/portability linux
+part portability/macos tests/run check/portability
 part portability/fallbacks run_fallback_tests

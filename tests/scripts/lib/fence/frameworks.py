@@ -45,7 +45,7 @@ def prepare_ruby() -> None:
 
 def prepare_java() -> None:
     if not shutil.which("javac") or not shutil.which("mvn"):
-        sys.exit("Java's compiler or Maven is missing (Debian: apt-get install default-jdk-headless maven)")
+        sys.exit("Java's compiler or Maven is missing: install JDK 25 and Maven 3.10")
     pom, installed = pins("--pom", "maven-frameworks"), JAVA_TOOLS / "installed.xml"
     if not installed.exists() or installed.read_text() != pom:
         shutil.rmtree(JAVA_TOOLS, ignore_errors=True)
@@ -97,7 +97,11 @@ class Project:
         if self.server.kind == "sqlite":
             return f"{scheme}{self.server.directory / self.database}.db"
         address = f"127.0.0.1:{self.server.port}/{self.database}"
-        return f"{scheme}://{address}?user={self.user}&password={PASSWORD}" if is_jdbc else f"{scheme}://{self.user}:{PASSWORD}@{address}"
+        if not is_jdbc:
+            return f"{scheme}://{self.user}:{PASSWORD}@{address}"
+        # MariaDB's driver requires TLS by default.
+        options = "&sslMode=disable" if scheme == "jdbc:mariadb" else ""
+        return f"{scheme}://{address}?user={self.user}&password={PASSWORD}{options}"
 
     def command(self, arguments: list[str]) -> list[str]:
         return ["env", f"DATABASE_URL={self.url}", *(argument.replace("{url}", self.url) for argument in arguments)]
