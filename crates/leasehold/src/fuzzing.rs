@@ -39,7 +39,7 @@ fn config(data: &[u8]) -> bool {
 }
 
 fn config_seeds() -> Vec<Vec<u8>> {
-    let minimal = "node-id = 1\ndata-dir = \"/tmp/x\"\npeers = \"1=a:1\"\n";
+    let minimal = "node-id = 1\ndata-dir = \"/tmp/leasehold-fuzz\"\npeers = \"1=a:1\"\n";
     let optional = r#"
 listen = "0.0.0.0:7400"
 insecure = true
