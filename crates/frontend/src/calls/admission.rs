@@ -93,6 +93,7 @@ impl CallHandler {
 
     /// Checks and counts the cancel of an acquire or the release of a hold.
     pub(super) fn admit_end(&self, id: RequestId, client: &ClientContext) -> CallResult<()> {
+        self.refresh_health();
         let (state, request) = (self.node.state(), Request::End(id));
         self.count_call_on(&state, client, state.request_target(id));
         self.check_policies(&state, request, request.classify(&state), client)
@@ -158,9 +159,9 @@ impl CallHandler {
         use RequestClass::{New, Release, Renewal, Repeated};
         Policy::ALL.into_iter().try_for_each(|policy| match (policy, class, request.acquire()) {
             (Policy::GracePeriod, New | Repeated { is_queued: true }, _) => {
-                self.check_health().and_then(|()| self.health.check_can_grant())
+                self.health.check().and_then(|()| self.health.check_can_grant())
             }
-            (Policy::GracePeriod, Repeated { is_queued: false } | Renewal | Release, _) => self.check_health(),
+            (Policy::GracePeriod, Repeated { is_queued: false } | Renewal | Release, _) => self.health.check(),
             (Policy::Limits, New, Some(new)) => Ok(check_acquire(new, &state.limits(&new.namespace))?),
             (Policy::Limits, _, Some(accepted)) => Ok(check_acquire(accepted, &WIDEST_LIMITS)?),
             (Policy::Limits, _, None) => Ok(()),

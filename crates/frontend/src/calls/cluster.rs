@@ -141,8 +141,6 @@ impl CallHandler {
                 Outcome::Done => self.node.wait_for_catch_up(time.deadline()).await?,
                 other => return Err(CallError::from_outcome(other, "ShortenGracePeriod")),
             }
-            // Otherwise the operator's next call would be rejected with the former length of the period.
-            self.health.wait_for_poll(self.node.readiness()).await;
             let state = self.node.state();
             // The period lasts through its last millisecond.
             let remaining_ms = state.grace_period_left_ms().unwrap_or(0).saturating_sub(1);

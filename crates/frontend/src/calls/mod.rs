@@ -268,9 +268,17 @@ impl CallHandler {
         }
     }
 
-    /// Returns an error if the node is not accepting calls.
+    /// Returns an error if the node is not accepting calls. The caller must not hold the state.
     fn check_health(&self) -> CallResult<()> {
-        self.health.check()
+        self.health.check().or_else(|_| {
+            self.refresh_health();
+            self.health.check()
+        })
+    }
+
+    /// The caller must not hold the state: reading it a second time would deadlock with a waiting applier.
+    fn refresh_health(&self) {
+        self.health.refresh(|| self.node.readiness());
     }
 
     /// Streams report this with every message, so that clients can move to the leader.

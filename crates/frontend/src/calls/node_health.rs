@@ -1,5 +1,6 @@
 //! Decides whether this node accepts calls. One task polls the node's readiness, and calls read the cached result.
 
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use leasehold_consensus::{Node, Readiness};
@@ -21,7 +22,11 @@ const STOP_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// The node's health, as seen by calls and by the gRPC and HTTP health checks. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct NodeHealth(watch::Receiver<HealthReport>);
+pub(crate) struct NodeHealth {
+    reports: watch::Receiver<HealthReport>,
+    /// Weak, so that the channel closes when the monitor stops.
+    sender: Weak<watch::Sender<HealthReport>>,
+}
 
 /// The result of the latest poll.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +40,12 @@ struct HealthReport {
     is_stopping: bool,
 }
 
+impl HealthReport {
+    fn is_unavailable(&self) -> bool {
+        matches!(self.rejection, Some(RejectionCause::Unavailable(_)))
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum RejectionCause {
     Lagging(String),
@@ -46,7 +57,7 @@ enum RejectionCause {
 
 /// Polls the node and publishes the result to every [`NodeHealth`].
 pub(crate) struct HealthMonitor {
-    sender: watch::Sender<HealthReport>,
+    sender: Arc<watch::Sender<HealthReport>>,
     /// Number of consecutive polls that found the node lagging.
     lagging_polls: u32,
     is_stopping: bool,
@@ -60,11 +71,11 @@ impl HealthMonitor {
             is_stuck: false,
             is_stopping: false,
         };
-        Self { sender: watch::Sender::new(report), lagging_polls: 0, is_stopping: false }
+        Self { sender: Arc::new(watch::Sender::new(report)), lagging_polls: 0, is_stopping: false }
     }
 
     pub(crate) fn health(&self) -> NodeHealth {
-        NodeHealth(self.sender.subscribe())
+        NodeHealth { reports: self.sender.subscribe(), sender: Arc::downgrade(&self.sender) }
     }
 
     /// Fails the health checks once `shutdown` is canceled. Polls the node until `stop` is canceled too, and rejects all
@@ -115,7 +126,7 @@ impl HealthMonitor {
 impl NodeHealth {
     /// Returns an error if the node is lagging, unavailable or shutting down.
     pub(crate) fn check(&self) -> CallResult<()> {
-        match &self.0.borrow().rejection {
+        match &self.reports.borrow().rejection {
             None => Ok(()),
             Some(RejectionCause::Lagging(reason) | RejectionCause::Unavailable(reason)) => {
                 Err(CallError::NotReady { reason: reason.clone() })
@@ -126,13 +137,13 @@ impl NodeHealth {
 
     /// Returns whether the node has lagged for so long that its clients should move to another node.
     pub(crate) fn is_lagging(&self) -> bool {
-        self.0.borrow().is_stuck
+        self.reports.borrow().is_stuck
     }
 
     /// Returns an error if the node must not grant locks, because configured peers belong to another cluster that may
     /// be the authoritative one.
     pub(crate) fn check_can_grant(&self) -> CallResult<()> {
-        match &self.0.borrow().readiness {
+        match &self.reports.borrow().readiness {
             Readiness::NoNewGrants(reason) => Err(CallError::NotReady { reason: reason.clone() }),
             _ => Ok(()),
         }
@@ -140,28 +151,46 @@ impl NodeHealth {
 
     /// Waits until the node starts rejecting calls, and returns the error for calls that are already in progress.
     pub(crate) async fn wait_until_rejecting(&self) -> CallError {
-        let mut reports = self.0.clone();
+        let mut reports = self.reports.clone();
         // A closed channel means that the node is shutting down.
         let _last = reports.wait_for(|report| report.rejection.is_some()).await.is_ok();
         self.check().err().unwrap_or(CallError::Stopping)
     }
 
-    /// Waits for the poll that finds `readiness`. It is bounded, because the node may have changed again by then.
-    pub(crate) async fn wait_for_poll(&self, readiness: Readiness) {
-        let mut reports = self.0.clone();
-        let polled = reports.wait_for(|report| report.readiness == readiness);
-        let _found = tokio::time::timeout(2 * POLL_INTERVAL, polled).await.is_ok();
+    /// Repeats the poll if the latest one found the node unavailable. Otherwise a client that has just seen the grace
+    /// period end, or the node join, would be rejected for a reason that no longer holds.
+    ///
+    /// Any result but ready or unavailable is left to the monitor, which counts its polls.
+    pub(crate) fn refresh(&self, poll: impl FnOnce() -> Readiness) {
+        if !self.reports.borrow().is_unavailable() {
+            return;
+        }
+        let readiness = poll();
+        let rejection = match &readiness {
+            Readiness::Ready => None,
+            Readiness::Unavailable(reason) => Some(RejectionCause::Unavailable(reason.clone())),
+            Readiness::NotReady(_) | Readiness::NoNewGrants(_) => return,
+        };
+        let Some(sender) = self.sender.upgrade() else { return };
+        sender.send_if_modified(|report| {
+            // The monitor may have published meanwhile, for example that the node is stopping.
+            let is_outdated = report.is_unavailable() && report.rejection != rejection;
+            if is_outdated {
+                (report.readiness, report.rejection) = (readiness, rejection);
+            }
+            is_outdated
+        });
     }
 
     /// Returns the readiness found by the latest poll.
     pub(crate) fn readiness(&self) -> Readiness {
-        let report = self.0.borrow();
+        let report = self.reports.borrow();
         if report.is_stopping { Readiness::NotReady("stopping".into()) } else { report.readiness.clone() }
     }
 
     /// Waits for the next change. Returns false if the monitor has stopped.
     pub(crate) async fn changed(&mut self) -> bool {
-        self.0.changed().await.is_ok()
+        self.reports.changed().await.is_ok()
     }
 }
 
@@ -241,5 +270,20 @@ mod tests {
         monitor.record_readiness(Readiness::Unavailable("it starts granting locks in 41 min".into()), true);
         let rejection = monitor.health().check().unwrap_err().to_string();
         assert!(rejection.contains("it starts granting locks in 41 min"), "{rejection}");
+    }
+
+    #[test]
+    fn refresh_ends_a_rejection_only_if_the_node_is_ready() {
+        let mut monitor = HealthMonitor::new();
+        let health = monitor.health();
+        monitor.record_readiness(Readiness::Unavailable("in 25 h".into()), true);
+        health.refresh(|| Readiness::Unavailable("in 10 min".into()));
+        for readiness in [lagging_readiness(), Readiness::NoNewGrants("foreign cluster".into())] {
+            health.refresh(|| readiness);
+            assert_eq!(health.check(), Err(CallError::NotReady { reason: "in 10 min".into() }));
+        }
+        health.refresh(|| Readiness::Ready);
+        assert_eq!((health.check(), health.readiness()), (Ok(()), Readiness::Ready));
+        health.refresh(|| panic!("a call to a node that serves must not poll it"));
     }
 }

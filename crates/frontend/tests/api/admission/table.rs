@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
-use leasehold_consensus::RestoreOptions;
+use leasehold_consensus::{Readiness, RestoreOptions};
 use leasehold_frontend::Policy;
 use leasehold_proto::v1;
 use leasehold_state_machine::{
@@ -147,6 +147,25 @@ async fn each_policy_treats_each_class_alike_on_every_api() {
         for policy in Policy::ALL {
             Box::pin(check_policy(policy, level)).await;
         }
+    }
+}
+
+/// The period is shortened past the frontend, as it is on a node other than the one that received the command.
+#[tokio::test]
+async fn every_api_grants_as_soon_as_the_grace_period_has_ended() {
+    for client in all_clients() {
+        let server = start_server(Policy::GracePeriod, LEVEL_MAX).await;
+        let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+        server.node.shorten_grace_period(None, Duration::ZERO, deadline).await.unwrap();
+        with_timeout(async {
+            while server.node.readiness() != Readiness::Ready {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+        })
+        .await;
+        let reply = client.send(&server, Class::New, new_request()).await;
+        assert!(reply.is_ok(), "{client:?}: {reply:?}");
+        server.shut_down().await;
     }
 }
 

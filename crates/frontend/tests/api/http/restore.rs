@@ -10,22 +10,12 @@ use leasehold_state_machine::{LEVEL_MAX, LEVEL_SERVING_MIN};
 use serde_json::{Value, json};
 
 use super::client::{call, call_ok};
-use crate::server::{
-    Server, ServerConfig, acquire_request, code_and_reason, http_get, session_id, spawn_waiter, with_timeout,
-};
+use crate::server::{Server, ServerConfig, acquire_request, code_and_reason, session_id, spawn_waiter, with_timeout};
 use crate::stream::ConnectStream;
 
 async fn start_restored(config: ServerConfig) -> Server {
     let restore = Some(RestoreOptions { backup: None, grace_period: Some(Duration::ZERO) });
-    let server = ServerConfig { restore, ..config }.start().await;
-    // The frontend polls the node's readiness, and rejects calls until it has seen the grace period end.
-    with_timeout(async {
-        while http_get(server.http_addr, "/readyz").await.status != 200 {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    })
-    .await;
-    server
+    ServerConfig { restore, ..config }.start().await
 }
 
 fn applied_index(server: &Server) -> u64 {
