@@ -39,6 +39,8 @@ struct KeySlot<'a> {
     is_observed: bool,
     /// Whether the owner was compared with a client-supplied value and matched.
     is_owner_checked: bool,
+    /// Whether a held key was set without a TTL. A later operation must then set one, or release the key.
+    needs_ttl: bool,
     change: Change,
     /// The hold count including pending changes, once it has been read or changed.
     hold_count: Option<i64>,
@@ -96,6 +98,7 @@ impl<'a> Keyspace<'a> {
             entry,
             is_observed: false,
             is_owner_checked: false,
+            needs_ttl: false,
             change: Change::Unchanged,
             hold_count: None,
             role: KeyRole::Lock,

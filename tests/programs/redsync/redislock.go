@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/bsm/redislock"
@@ -26,15 +25,10 @@ func redislockBehaviours(client *redis.Client, address string, protocol int) {
 		holder, owner := contend.HolderOf(name), lock.Token()+lock.Metadata()
 		contend.Check(holder != nil && holder.Owner == owner, "the native API shows %v, not %q", holder, owner)
 	}
-	_, err = locker.Obtain(ctx, name, 10*time.Second, &redislock.Options{Token: lock.Token(), Metadata: lock.Metadata()})
-	if contend.NativeAPI() {
-		// The script runs MSET before PEXPIRE, and a node rejects a write that removes the TTL of a held lock.
-		contend.Check(err != nil && strings.Contains(err.Error(), "its TTL can be set, but not removed"), "obtaining again returned %v", err)
-	} else {
-		contend.Check(err == nil, "the holder obtains it again: %v", err)
-	}
-	left, err := lock.TTL(ctx)
-	contend.Check(err == nil && contend.Within(5*time.Second, left, 10*time.Second), "%v are left, %v", left, err)
+	again, err := locker.Obtain(ctx, name, 20*time.Second, &redislock.Options{Token: lock.Token(), Metadata: lock.Metadata()})
+	contend.Check(err == nil, "the holder obtains it again: %v", err)
+	left, err := again.TTL(ctx)
+	contend.Check(err == nil && contend.Within(15*time.Second, left, 20*time.Second), "%v are left, %v", left, err)
 	err = lock.Refresh(ctx, 30*time.Second, nil)
 	contend.Check(err == nil, "the holder refreshes: %v", err)
 	left, err = lock.TTL(ctx)

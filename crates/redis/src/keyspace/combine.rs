@@ -1,7 +1,7 @@
 //! Combines all pending changes into one effect, or rejects them.
 
 use super::{Change, KeyRole, KeySlot, Keyspace};
-use crate::{Effect, Evaluation, Reply, effect::CommandResult};
+use crate::{Effect, Evaluation, OWN_CONNECTION_HINT, Reply, effect::CommandResult};
 
 const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the preceding locks: a script or transaction cannot mix \
      acquiring, extending and releasing locks";
@@ -9,6 +9,7 @@ const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the p
 impl Keyspace<'_> {
     /// Completes the evaluation with `reply` and the combined effect.
     pub(crate) fn finish(self, mut reply: Reply) -> CommandResult<Evaluation> {
+        self.slots.iter().try_for_each(check_ttl_is_kept)?;
         self.bind_tokens(&mut reply)?;
         if let Some(effect) = self.single_key_effect()? {
             return Ok(self.into_evaluation(reply, effect));
@@ -36,6 +37,15 @@ impl Keyspace<'_> {
         let observed_keys = (0..self.slots.len()).filter(|key| is_observed(&self.slots[*key])).collect();
         Evaluation { reply, effect, observed_keys, depends_on_ttl: self.depends_on_ttl, has_script_failed: false }
     }
+}
+
+/// Only the final TTL counts, because redislock obtains a held lock again with `MSET` and then `PEXPIRE`.
+fn check_ttl_is_kept(slot: &KeySlot<'_>) -> CommandResult<()> {
+    if slot.needs_ttl && matches!(slot.change, Change::Extended { ttl_ms: None, .. }) {
+        let problem = format!("is held: its TTL can be set, but not removed. {OWN_CONNECTION_HINT}");
+        return Err(slot.rejection("removes_ttl", &problem));
+    }
+    Ok(())
 }
 
 fn merge_change(effect: &mut Effect, key: usize, slot: &KeySlot<'_>) -> CommandResult<()> {

@@ -84,12 +84,9 @@ impl Keyspace<'_> {
                 Err(slot.rejection("changes_owner", &problem))
             }
             (_, Entry::Held(_)) => {
-                let Some(ttl_ms) = ttl_ms else {
-                    let problem = format!("is held: its TTL can be set, but not removed. {OWN_CONNECTION_HINT}");
-                    return Err(slot.rejection("removes_ttl", &problem));
-                };
+                slot.needs_ttl |= ttl_ms.is_none();
                 slot.is_owner_checked |= from_client;
-                self.extend(key, Some(ttl_ms));
+                self.extend(key, ttl_ms);
                 Ok(())
             }
             _ => Err(self.unmodifiable_rejection(key)),

@@ -184,6 +184,18 @@ fn multiple_locks_are_acquired_atomically() {
 }
 
 #[test]
+fn held_lock_can_be_set_without_ttl_only_if_the_script_restores_one() {
+    let set = "redis.call('MSET', KEYS[1], ARGV[1])";
+    let obtain = format!("{set} return redis.call('PEXPIRE', KEYS[1], 700)");
+    let extended = Effect::Extend { keys: vec![0], ttl_ms: 700, unchecked_keys: vec![] };
+    assert_eq!(reply_and_effect(&obtain, &["me"], &[held_entry("me")]), (Reply::Integer(1), extended));
+    assert_eq!(expect_rejection(&obtain, &["me"], &[held_entry("you")]).kind, "changes_owner");
+    for body in [set.to_owned(), format!("redis.call('PEXPIRE', KEYS[1], 700) {set}")] {
+        assert_eq!(expect_rejection(&body, &["me"], &[held_entry("me")]).kind, "removes_ttl", "{body}");
+    }
+}
+
+#[test]
 fn later_commands_see_earlier_writes() {
     let body = "if redis.call('MSETNX', KEYS[1], ARGV[1], KEYS[2], ARGV[1]) == 0 then return redis.error_reply('BUSY taken') end
         for _, k in ipairs(KEYS) do redis.call('PEXPIRE', k, 700) end
