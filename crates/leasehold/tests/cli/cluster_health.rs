@@ -120,7 +120,14 @@ fn can_stop_approves_nothing_that_its_token_cannot_check_or_reserve() {
     let ca = write("ca.pem", cluster.run(["secret", "ca", &secret]).stdout);
     assert_eq!(cluster.run(["cluster", "health", "--wait", "30s"]).code, 0);
     for (name, role, namespace, wait, code, text) in [
-        ("team", "use", "billing", "0s", 69, "Use a credential for the namespace"),
+        (
+            "team",
+            "use",
+            "billing",
+            "0s",
+            69,
+            "team has no access to namespace leasehold, only to billing. Use a credential",
+        ),
         ("reader", "read", "leasehold", "1ms", 69, "the stop could not be reserved"),
         ("monitor", "read", "leasehold", "0s", 0, "can stop"),
         ("operator", "use", "leasehold", "30s", 0, "can stop"),
