@@ -189,7 +189,7 @@ pub fn escape_xml(text: &str) -> String {
 pub fn format_value(value: &[u8]) -> String {
     match std::str::from_utf8(value) {
         Ok(text) => text.to_owned(),
-        Err(_) => format!("0x{}", value.iter().map(|byte| format!("{byte:02x}")).collect::<String>()),
+        Err(_) => format!("0x{}", hex::encode(value)),
     }
 }
 

@@ -14,13 +14,9 @@ impl From<&[u8]> for ValueJson {
     fn from(value: &[u8]) -> Self {
         match std::str::from_utf8(value) {
             Ok(text) => Self { value: Some(text.to_owned()), value_hex: None },
-            Err(_) => Self { value: None, value_hex: Some(to_hex(value)) },
+            Err(_) => Self { value: None, value_hex: Some(hex::encode(value)) },
         }
     }
-}
-
-fn to_hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -140,7 +140,7 @@ impl LoginCheck<'_> {
         let is_lock_user = match &self.cluster.password {
             None => name == "default" && hashes.is_empty(),
             Some(password) => {
-                let hash: String = Sha256::digest(password).iter().map(|byte| format!("{byte:02x}")).collect();
+                let hash = hex::encode(Sha256::digest(password));
                 (hashes.is_empty() || hashes.contains(&hash))
                     && (password.starts_with(ACCESS_TOKEN_PREFIX)
                         || self.cluster.user.as_deref().unwrap_or("default") == name)

@@ -119,6 +119,5 @@ fn token_record(principal: &str, token: &AccessToken) -> String {
 }
 
 fn checksum_line(name: &str, contents: &[u8]) -> String {
-    let hash: String = Sha256::digest(contents).iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("{hash}  {name}\n")
+    format!("{}  {name}\n", hex::encode(Sha256::digest(contents)))
 }

@@ -56,14 +56,7 @@ impl<M: Message> Page<M> {
 /// Returns the token for the next page: a version digit followed by the last name of this page in hexadecimal, which
 /// makes it safe in any header.
 pub(super) fn encode_token(last: &str) -> String {
-    use std::fmt::Write;
-    let mut token = String::with_capacity(1 + 2 * last.len());
-    token.push('1');
-    for byte in last.bytes() {
-        // Writing to a String cannot fail.
-        let _infallible = write!(token, "{byte:02x}");
-    }
-    token
+    format!("1{}", hex::encode(last))
 }
 
 pub(super) fn invalid_token_error() -> CallError {
@@ -75,12 +68,7 @@ pub(super) fn decode_token(token: &str) -> CallResult<Option<String>> {
     if token.is_empty() {
         return Ok(None);
     }
-    let digits = token.strip_prefix('1').ok_or_else(invalid_token_error)?;
-    if digits.len() % 2 != 0 || !digits.bytes().all(|b| b.is_ascii_hexdigit()) {
-        return Err(invalid_token_error());
-    }
-    let byte_at = |i: usize| digits.get(i..i + 2).and_then(|pair| u8::from_str_radix(pair, 16).ok());
-    let bytes: Option<Vec<u8>> = (0..digits.len()).step_by(2).map(byte_at).collect();
+    let bytes = token.strip_prefix('1').and_then(|digits| hex::decode(digits).ok());
     String::from_utf8(bytes.ok_or_else(invalid_token_error)?).map(Some).map_err(|_| invalid_token_error())
 }
 

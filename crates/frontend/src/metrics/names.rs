@@ -28,8 +28,7 @@ impl LabelKey {
     pub(crate) fn label(&self, namespace: &str, name: &str) -> String {
         // A namespace contains no NUL. Truncating the hash rules out length extension.
         let hash = Sha256::new().chain_update(self.0).chain_update(namespace).chain_update([0]).chain_update(name);
-        let digits: String = hash.finalize().iter().take(LABEL_BYTES).map(|byte| format!("{byte:02x}")).collect();
-        format!("hidden-{digits}")
+        format!("hidden-{}", hex::encode(&hash.finalize()[..LABEL_BYTES]))
     }
 }
 
