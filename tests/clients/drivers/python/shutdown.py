@@ -9,6 +9,13 @@ import threading
 from typing import Callable
 
 assert "leasehold_client" not in sys.modules
+
+# Python runs a handler only when its main thread wakes, so it misses a signal that arrives just before an unbounded wait.
+# This timer interrupts every wait. It stops last, before the interpreter restores the fatal default action.
+signal.signal(signal.SIGALRM, lambda *_: None)
+signal.setitimer(signal.ITIMER_REAL, 0.1, 0.1)
+atexit.register(signal.setitimer, signal.ITIMER_REAL, 0)
+
 EXIT_STEPS: list[Callable[[], object]] = []
 atexit.register(lambda: [step() for step in EXIT_STEPS])
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import signal
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any, Callable
@@ -60,8 +59,6 @@ class TaskDriver(Driver):
         start()
 
     async def delegate(self, lock: AsyncLock, start: Callable[[], Future[None]]) -> None:
-        # Python misses a signal that arrives just before the loop sleeps, unless the loop has a handler for any signal.
-        asyncio.get_running_loop().add_signal_handler(signal.SIGWINCH, lambda: None)
         with suppress(asyncio.CancelledError):
             async with lock:
                 await asyncio.wrap_future(start())

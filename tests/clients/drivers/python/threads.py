@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import threading
-from concurrent.futures import Future, wait
+from concurrent.futures import Future
 from queue import SimpleQueue
 from typing import Any, Callable
 
@@ -65,11 +65,7 @@ class ThreadDriver(Driver):
 
     async def delegate(self, lock: Lock, start: Callable[[], Future[None]]) -> None:
         with lock:
-            work = start()
-            # Python handles a signal that arrives just before a wait only after that wait.
-            while not work.done():
-                wait([work], timeout=0.1)
-            work.result()
+            start().result()
 
     def enter(self, lock: Lock) -> Lock:
         return lock.__enter__()
