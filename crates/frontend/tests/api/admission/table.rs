@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::{Either, join_all, select};
+use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{Readiness, RestoreOptions};
 use leasehold_frontend::Policy;
 use leasehold_proto::v1;
@@ -155,7 +156,7 @@ async fn each_policy_treats_each_class_alike_on_every_api() {
 async fn every_api_grants_as_soon_as_the_grace_period_has_ended() {
     for client in all_clients() {
         let server = start_server(Policy::GracePeriod, LEVEL_MAX).await;
-        let deadline = tokio::time::Instant::now() + Duration::from_secs(30);
+        let deadline = deadline_after(Duration::from_secs(30));
         server.node.shorten_grace_period(None, Duration::ZERO, deadline).await.unwrap();
         with_timeout(async {
             while server.node.readiness() != Readiness::Ready {
