@@ -158,12 +158,7 @@ async fn every_api_grants_as_soon_as_the_grace_period_has_ended() {
         let server = start_server(Policy::GracePeriod, LEVEL_MAX).await;
         let deadline = deadline_after(Duration::from_secs(30));
         server.node.shorten_grace_period(None, Duration::ZERO, deadline).await.unwrap();
-        with_timeout(async {
-            while server.node.readiness() != Readiness::Ready {
-                tokio::time::sleep(Duration::from_millis(1)).await;
-            }
-        })
-        .await;
+        eventually("ready", || server.node.readiness() == Readiness::Ready).await;
         let reply = client.send(&server, Class::New, new_request()).await;
         assert!(reply.is_ok(), "{client:?}: {reply:?}");
         server.shut_down().await;
