@@ -422,6 +422,15 @@ fn slow_storage_counts_as_an_outage_until_its_last_spike_is_over() {
     assert!(cases["slow storage/spikes behind another"].as_u64() > Some(0), "{cases}");
 }
 
+/// Every sync takes 0.31 s, and the leader resigns over a spike. If it does not wait for its successor's disk, the vote
+/// splits, and a client waits longer than C13 allows.
+#[test]
+#[ignore = "slow: tests/run evidence sim-cases"]
+fn leader_that_resigns_on_slow_storage_waits_for_its_successor() {
+    let cases = passing_cases("--seed 2701080177 --once").unwrap();
+    assert!(cases["slow storage/spikes on the leader"].as_u64() > Some(0), "{cases}");
+}
+
 /// Runs only rounds of these faults, on three nodes at one site.
 fn majority_cases(seed: u64, rounds: u64, without: &str) -> Result<Value> {
     let only_rounds =

@@ -52,7 +52,8 @@ pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
     let Some(successor) = best_successor(leadership) else { return };
     // If the transfer stalls, this node must not be elected again just before it exits.
     leadership.raft.runtime_config().elect(false);
-    if resign(leadership, successor).await {
+    // A shutdown has a deadline, so it allows no time for slow disks.
+    if resign(leadership, successor, Duration::ZERO).await {
         tracing::info!(successor = successor.number(), "another node is now the leader; this node can stop");
     } else {
         tracing::warn!(successor = successor.number(), "leadership transfer timed out; stopping anyway");
@@ -60,16 +61,20 @@ pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
 }
 
 /// Gives up leadership even if `successor` does not catch up, which leaves the choice to an election. Returns whether a
-/// leader was elected within [`RESIGNATION_TIMEOUT`].
-pub(super) async fn resign(leadership: &Leadership, successor: RaftId) -> bool {
+/// leader was elected within [`RESIGNATION_TIMEOUT`] plus `sync_time`.
+///
+/// `sync_time` is how long the successor's disk may need for the rest of the log. A successor that is still syncing does
+/// not take over. All voters then campaign at once, and on slow disks their split vote stops grants for seconds.
+pub(super) async fn resign(leadership: &Leadership, successor: RaftId, sync_time: Duration) -> bool {
     let timeout = leadership.network.transport.timing.call_timeout(RESIGNATION_TIMEOUT);
     // A command that is in flight during the transfer is resent, which can leave the outcome of a release unknown.
     let _pause = ProposalPause::new(leadership);
     let transfer = async {
-        let _in_time = tokio::time::timeout(timeout / 2, wait_until_caught_up(&leadership.raft, successor)).await;
+        let catch_up = wait_until_caught_up(&leadership.raft, successor);
+        let _in_time = tokio::time::timeout(timeout / 2 + sync_time, catch_up).await;
         run_transfer(leadership, successor, TransferInitiator::Node).await;
     };
-    tokio::time::timeout(timeout, transfer).await.is_ok()
+    tokio::time::timeout(timeout + sync_time, transfer).await.is_ok()
 }
 
 /// Transfers leadership to `to`, or by default to the best follower, if this node is the leader. Returns the leader

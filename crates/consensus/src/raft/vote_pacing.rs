@@ -14,6 +14,8 @@ use crate::types::histogram::now;
 /// The voter stores the vote, and then the new leader and the voter each store that it has won. Each of these writes
 /// the log and its marker, and may wait for a write in progress.
 const WRITES_PER_ELECTION: u32 = 8;
+/// A follower finishes the write in progress, and then writes the entries that arrived during it.
+const WRITES_PER_CATCH_UP: u32 = 2;
 
 #[derive(Debug, Default)]
 pub(crate) struct VotePacing(Mutex<State>);
@@ -39,6 +41,11 @@ impl VotePacing {
     /// Returns how long the disks of the fastest majority may take for an election.
     pub(crate) fn disk_time(&self) -> Duration {
         self.0.lock().write_time * WRITES_PER_ELECTION
+    }
+
+    /// Returns how long those disks may take to store the entries that the leader has already sent.
+    pub(crate) fn catch_up_time(&self) -> Duration {
+        self.0.lock().write_time * WRITES_PER_CATCH_UP
     }
 
     pub(crate) fn is_election_running(&self) -> bool {

@@ -203,7 +203,7 @@ impl FailoverDriver {
             Action::Resign => {
                 let own = Disk::of(&self.stalls.progress(), self.leadership.limits());
                 if let Some(successor) = best_successor_with(&self.leadership, |disk| disk.suits_successor_of(own)) {
-                    resign(&self.leadership, successor).await;
+                    resign(&self.leadership, successor, self.leadership.network.vote_pacing.catch_up_time()).await;
                 }
             }
             Action::TransferTo(to) => {
