@@ -65,7 +65,7 @@ pub(crate) async fn transfer_before_shutdown(leadership: &Leadership) {
 ///
 /// `sync_time` is how long the successor's disk may need for the rest of the log. A successor that is still syncing does
 /// not take over. All voters then campaign at once, and on slow disks their split vote stops grants for seconds.
-pub(super) async fn resign(leadership: &Leadership, successor: RaftId, sync_time: Duration) -> bool {
+pub(crate) async fn resign(leadership: &Leadership, successor: RaftId, sync_time: Duration) -> bool {
     let timeout = leadership.network.transport.timing.call_timeout(RESIGNATION_TIMEOUT);
     // A command that is in flight during the transfer is resent, which can leave the outcome of a release unknown.
     let _pause = ProposalPause::new(leadership);
@@ -126,7 +126,8 @@ impl Drop for ProposalPause<'_> {
     }
 }
 
-/// Waits until this leader has applied its whole log and `successor` has replicated all of it.
+/// Waits until this leader has applied its whole log and `successor` has replicated all of it, or until it is deposed.
+/// A deposed leader that kept waiting would not watch its replacement, and would propose nothing if it were re-elected.
 async fn wait_until_caught_up(raft: &Raft, successor: RaftId) {
     let mut changes = raft.metrics();
     loop {
@@ -135,7 +136,8 @@ async fn wait_until_caught_up(raft: &Raft, successor: RaftId) {
             let matched = metrics.replication.iter().flatten().find(|(id, _)| **id == successor);
             let matched = matched.and_then(|(_, matched)| matched.as_ref()).map(|matched| matched.index);
             let applied = metrics.last_applied.as_ref().map(|applied| applied.index);
-            if matched == metrics.last_log_index && applied == metrics.last_log_index {
+            let is_caught_up = matched == metrics.last_log_index && applied == metrics.last_log_index;
+            if is_caught_up || metrics.state != ServerState::Leader {
                 return;
             }
         }

@@ -4,6 +4,7 @@ use openraft::raft::{AppendEntriesRequest, VoteRequest};
 use tempfile::TempDir;
 
 use super::*;
+use crate::leader::transfer::resign;
 use crate::options::Tuning;
 use crate::storage::Storage;
 use crate::testing::{self, TEST_TIMEOUT};
@@ -57,6 +58,24 @@ async fn read_on_lagging_node_waits_until_its_deadline() {
     assert!(result.is_err(), "should still wait: {result:?}");
     node.instance.published.set_applied_index(applied);
     read.await.unwrap();
+    node.shutdown().await;
+}
+
+#[tokio::test]
+async fn resigning_leader_stops_waiting_for_its_successor_once_it_is_deposed() {
+    let dir = TempDir::new().unwrap();
+    let (node, _) = testing::start_node(dir.path()).await;
+    wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
+    let instance = node.instance();
+    instance.failover.is_plain_raft.store(true, Ordering::Relaxed);
+    instance.raft.runtime_config().elect(false);
+    // Node 2 never catches up, and its disk would justify an hour of waiting.
+    let resignation = resign(&instance.leadership, RaftId(2), Duration::from_secs(3_600));
+    let vote = Vote::new_committed(Term(100), RaftId(3));
+    let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    let both = futures_util::future::join(resignation, instance.raft.append_entries(heartbeat));
+    let (has_leader, appended) = tokio::time::timeout(TEST_TIMEOUT, both).await.expect("still waiting");
+    assert!(has_leader, "{appended:?}");
     node.shutdown().await;
 }
 
