@@ -75,6 +75,16 @@ fn script_in_transaction_sees_earlier_writes() {
 }
 
 #[test]
+fn held_lock_can_be_set_without_ttl_only_if_the_transaction_restores_one() {
+    let held = [held_entry("me")];
+    let (_, effect) = reply_and_effect(&["SET k me", "PEXPIRE k 700"], &held);
+    assert_eq!(effect, Effect::Extend { keys: vec![0], ttl_ms: 700, unchecked_keys: vec![] });
+    for lines in [&["SET k me"][..], &["PEXPIRE k 700", "SET k me"]] {
+        assert_eq!(run_transaction(lines, &held).expect_err("refused").kind, "removes_ttl", "{lines:?}");
+    }
+}
+
+#[test]
 fn command_error_discards_whole_transaction() {
     for failing in ["EVAL return redis.error_reply('NO way')", "EVAL return redis.call('GET')"] {
         let evaluation = run_transaction(&["SET k me NX PX 5", failing], &[Entry::Absent]).expect("rejected");

@@ -153,14 +153,15 @@ async fn each_policy_treats_each_class_alike_on_every_api() {
 
 /// The period is shortened past the frontend, as it is on a node other than the one that received the command.
 #[tokio::test]
-async fn every_api_grants_as_soon_as_the_grace_period_has_ended() {
-    for client in all_clients() {
+async fn every_api_serves_as_soon_as_the_grace_period_has_ended() {
+    let releases = all_clients().filter(|client| client.is_native()).map(|client| (client, Class::Release));
+    for (client, class) in all_clients().map(|client| (client, Class::New)).chain(releases) {
         let server = start_server(Policy::GracePeriod, LEVEL_MAX).await;
         let deadline = deadline_after(Duration::from_secs(30));
         server.node.shorten_grace_period(None, Duration::ZERO, deadline).await.unwrap();
         eventually("ready", || server.node.readiness() == Readiness::Ready).await;
-        let reply = client.send(&server, Class::New, new_request()).await;
-        assert!(reply.is_ok(), "{client:?}: {reply:?}");
+        let reply = client.send(&server, class, new_request()).await;
+        assert!(reply.is_ok(), "{client:?}, {class:?}: {reply:?}");
         server.shut_down().await;
     }
 }
