@@ -149,6 +149,10 @@ class Proxy:
             task.cancel()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        # A connection arrives here a few turns of the loop after it was accepted, so `close` may have missed it.
+        if not self._server.is_serving():
+            writer.transport.abort()
+            return
         connection, task = Connection(writer), asyncio.current_task()
         assert task
         self.connections.append(connection)
