@@ -61,21 +61,31 @@ async fn read_on_lagging_node_waits_until_its_deadline() {
     node.shutdown().await;
 }
 
+async fn start_leader_that_never_campaigns_again(dir: &TempDir) -> Node {
+    let (node, _) = testing::start_node(dir.path()).await;
+    wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
+    node.instance().failover.is_plain_raft.store(true, Ordering::Relaxed);
+    node.instance().raft.runtime_config().elect(false);
+    node
+}
+
+/// Makes the node follow `leader` in term 100. That leader then falls silent.
+async fn depose(node: &Node, leader: RaftId) {
+    let vote = Vote::new_committed(Term(100), leader);
+    let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    node.instance().raft.append_entries(heartbeat).await.unwrap().unwrap();
+}
+
 #[tokio::test]
 async fn resigning_leader_stops_waiting_for_its_successor_once_it_is_deposed() {
     let dir = TempDir::new().unwrap();
-    let (node, _) = testing::start_node(dir.path()).await;
-    wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
+    let node = start_leader_that_never_campaigns_again(&dir).await;
     let instance = node.instance();
-    instance.failover.is_plain_raft.store(true, Ordering::Relaxed);
-    instance.raft.runtime_config().elect(false);
     // Node 2 never catches up, and its disk would justify an hour of waiting.
     let resignation = resign(&instance.leadership, RaftId(2), Duration::from_secs(3_600));
-    let vote = Vote::new_committed(Term(100), RaftId(3));
-    let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    let both = futures_util::future::join(resignation, instance.raft.append_entries(heartbeat));
-    let (has_leader, appended) = tokio::time::timeout(TEST_TIMEOUT, both).await.expect("still waiting");
-    assert!(has_leader, "{appended:?}");
+    let both = futures_util::future::join(resignation, depose(&node, RaftId(3)));
+    let (has_leader, ()) = tokio::time::timeout(TEST_TIMEOUT, both).await.expect("still waiting");
+    assert!(has_leader);
     node.shutdown().await;
 }
 
@@ -83,15 +93,9 @@ async fn resigning_leader_stops_waiting_for_its_successor_once_it_is_deposed() {
 #[tokio::test]
 async fn challenge_is_granted_although_the_log_has_grown_since() {
     let dir = TempDir::new().unwrap();
-    let (node, _) = testing::start_node(dir.path()).await;
-    wait_for_readiness(&node, |readiness| *readiness == Readiness::Ready).await;
-    // Make the node follow a leader that then falls silent, without campaigning itself.
+    let node = start_leader_that_never_campaigns_again(&dir).await;
+    depose(&node, RaftId(2)).await;
     let instance = node.instance();
-    instance.failover.is_plain_raft.store(true, Ordering::Relaxed);
-    instance.raft.runtime_config().elect(false);
-    let vote = Vote::new_committed(Term(100), RaftId(2));
-    let heartbeat = AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
-    instance.raft.append_entries(heartbeat).await.unwrap().unwrap();
     let pre_vote = async |term, last_log_id| {
         let request = VoteRequest::new(Vote::new(Term(term), RaftId(3)), last_log_id);
         instance.failover.handle_pre_vote(request).await.unwrap()
