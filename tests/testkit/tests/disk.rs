@@ -10,6 +10,10 @@ use leasehold_testkit::disk::{Disk, remove_leftover_disks, skip_without_disks};
 
 const DISK_BYTES: u64 = 16 << 20;
 
+fn run(program: &str, arguments: &[PathBuf]) {
+    assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program}");
+}
+
 #[test]
 fn power_cut_loses_only_unsynced_data() {
     if skip_without_disks("power_cut_loses_only_unsynced_data").unwrap() {
@@ -32,6 +36,25 @@ fn power_cut_loses_only_unsynced_data() {
     File::open(&synced).unwrap().sync_all().unwrap();
     disk.power_cycle().unwrap();
     assert_eq!(fs::read_to_string(&synced).unwrap(), "fourth");
+}
+
+/// A mount namespace would copy the disks of the other tests too, so a bind mount makes the copy.
+#[test]
+fn power_cut_names_a_copy_of_the_mount_that_keeps_the_disk_dead() {
+    if skip_without_disks("power_cut_names_a_copy_of_the_mount_that_keeps_the_disk_dead").unwrap() {
+        return;
+    }
+    let dir = tempfile::tempdir().unwrap();
+    let mut disk = Disk::create(dir.path(), "copied", DISK_BYTES).unwrap();
+    let copy = dir.path().join("copy");
+    fs::create_dir(&copy).unwrap();
+    run("mount", &["--bind".into(), disk.path(), copy.clone()]);
+    let with_copy = disk.power_cycle();
+    run("umount", &[copy]);
+    let message = with_copy.unwrap_err().to_string();
+    assert!(message.contains("a copy of its mount exists"), "{message}");
+    disk.restore_power().unwrap();
+    fs::write(disk.path().join("file"), b"works").unwrap();
 }
 
 #[test]
@@ -73,9 +96,6 @@ fn cleanup_removes_only_disks_of_dead_processes() {
     let dead = dir.path().join(format!("leasehold-disk-{pid}-dead"));
     fs::create_dir_all(dead.join("mount")).unwrap();
     File::create(dead.join("image")).unwrap().set_len(DISK_BYTES).unwrap();
-    let run = |program: &str, arguments: &[PathBuf]| {
-        assert!(Command::new(program).args(arguments).status().unwrap().success(), "{program}");
-    };
     run("mkfs.ext4", &["-q".into(), "-F".into(), dead.join("image")]);
     run("mount", &["-o".into(), "loop".into(), dead.join("image"), dead.join("mount")]);
     assert!(dead.join("mount/lost+found").exists());

@@ -77,7 +77,17 @@ impl Disk {
     /// Performs the second half of `power_cycle`: remounts the disk.
     pub fn restore_power(&mut self) -> Result<()> {
         self.unmount()?;
-        self.mount()
+        self.mount()?;
+        // If the dead file system is still mounted elsewhere, `mount` succeeds, and returns that one. The node would
+        // then be blamed for its I/O errors.
+        let probe = tempfile::tempfile_in(self.path());
+        ensure!(
+            !probe.is_err_and(|error| rustix::io::Errno::from_io_error(&error) == Some(rustix::io::Errno::IO)),
+            "{} is still shut down, because a copy of its mount exists: do not run this test beside a program that \
+             creates mount namespaces, such as `tests/run faults/persistent`",
+            self.path().display()
+        );
+        Ok(())
     }
 
     /// Fills the disk until at most `bytes` are free. Undone by [`Disk::remove_filler`]. Blocks the calling thread.
