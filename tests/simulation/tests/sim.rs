@@ -429,6 +429,8 @@ fn slow_storage_counts_as_an_outage_until_its_last_spike_is_over() {
 fn leader_that_resigns_on_slow_storage_waits_for_its_successor() {
     let cases = passing_cases("--seed 2701080177 --once").unwrap();
     assert!(cases["slow storage/spikes on the leader"].as_u64() > Some(0), "{cases}");
+    // Without a change of leader, this seed would no longer cover the resignation.
+    assert!(cases["slow storage/leader changes"].as_u64() > Some(0), "{cases}");
 }
 
 /// Runs only rounds of these faults, on three nodes at one site.
