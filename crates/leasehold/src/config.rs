@@ -223,13 +223,11 @@ impl Settings {
             return Err(ConfigError::new("bootstrap-require-tokens", problem));
         }
         let rehearse_from = args.rehearse_from.or(file.rehearse_from);
-        let removed_settings = args.removed.warnings(file.bootstrap_from.is_some());
+        warnings.extend(args.removed.check(file.bootstrap_from.is_some(), &data_dir)?);
         // Empty nodes may replace a lost cluster whose clients still hold locks, which only an operator can determine.
-        // That is likely if other machines can connect, or if a setting was meant to restore.
+        // That is likely if other machines can connect.
         let bootstrap = args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || rehearse_from.is_some())
-            && listen_addresses.iter().all(|address| is_loopback(address))
-            && removed_settings.is_empty();
-        warnings.extend(removed_settings);
+            && listen_addresses.iter().all(|address| is_loopback(address));
         if let Some(path) = &args.cluster_size_file {
             let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
             read_cluster_size(path).map_err(invalid)?;

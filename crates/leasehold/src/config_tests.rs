@@ -44,7 +44,7 @@ fn only_a_node_on_loopback_forms_a_cluster_by_itself() {
         assert!(!bootstrap(&format!("{key}\npeer-listen = '0.0.0.0:7401'\n{peers}")), "{key}");
     }
     assert!(bootstrap(""));
-    for text in [peers, "bootstrap = false", "bootstrap-from = '/missing'", "[redis]\nlisten = '0.0.0.0:7403'"] {
+    for text in [peers, "bootstrap = false", "[redis]\nlisten = '0.0.0.0:7403'"] {
         assert!(!bootstrap(text), "{text}");
     }
     for key in ["listen", "peer-listen", "http-listen"] {
@@ -53,16 +53,18 @@ fn only_a_node_on_loopback_forms_a_cluster_by_itself() {
 }
 
 #[test]
-fn removed_restore_settings_only_cause_a_warning_and_a_wait() {
+fn removed_restore_settings_stop_an_empty_node() {
     use crate::command_line::tests::parse_with_env;
     let variables = ["BOOTSTRAP_FROM", "RESTORE", "GRACE_PERIOD", "HOLDERS_STOPPED"];
     for variable in variables.map(|name| format!("LEASEHOLD_{name}")) {
         let parsed = parse_with_env("serve --data-dir /data", &[(&variable, "1")]).unwrap();
         let crate::cli::CliCommand::Serve(args) = parsed.subcommand else { panic!("serve") };
-        let settings = Settings::load(*args).unwrap();
-        assert!(!settings.node.bootstrap, "{variable}");
-        assert!(settings.warnings.iter().any(|warning| warning.contains(": ignored.")), "{variable}");
+        let error = Settings::load(*args).unwrap_err().to_string();
+        assert!(error.contains("no longer restores a cluster"), "{variable}: {error}");
     }
+    let file = parse_toml("data-dir = '/data'\nbootstrap-from = '/missing'").unwrap();
+    let error = Settings::merge(parse_flags(&[]), file).unwrap_err().to_string();
+    assert!(error.starts_with("bootstrap-from: no longer restores a cluster"), "{error}");
 }
 
 #[test]

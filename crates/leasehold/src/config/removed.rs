@@ -1,10 +1,19 @@
 //! The settings that restored a cluster up to 0.6.0.
 //!
-//! One may have been left on since the last restore, so it must not keep a node from starting after an upgrade.
+//! One may have been left on since the last restore, so it must not stop a node that has data. On an empty node, it
+//! means that somebody expects a restore. If that node started, its peers could form an empty cluster with it, and
+//! grant locks that clients still hold.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::builder::BoolishValueParser;
+use leasehold_consensus::belongs_to_cluster;
+
+use super::ConfigError;
+
+const EMPTY_NODE_ADVICE: &str = "no longer restores a cluster, and this node is empty: remove the setting. To restore, \
+     start all nodes (with --bootstrap=false if they listen only on loopback), and run `leasehold cluster init --from \
+     BACKUP`, which also takes --grace-period. To validate a backup, use --rehearse-from BACKUP --check";
 
 #[derive(Debug, Default, clap::Args)]
 pub(super) struct RemovedRestoreArgs {
@@ -20,19 +29,23 @@ pub(super) struct RemovedRestoreArgs {
 }
 
 impl RemovedRestoreArgs {
-    /// Returns a warning for each setting that is present. `is_in_file` is whether the config file has `bootstrap-from`.
-    pub(super) fn warnings(&self, is_in_file: bool) -> Vec<String> {
+    /// Rejects these settings for an empty node, and otherwise returns a warning for each that is present. `is_in_file`
+    /// is whether the config file has `bootstrap-from`.
+    pub(super) fn check(&self, is_in_file: bool, data_dir: &Path) -> Result<Vec<String>, ConfigError> {
         let settings = [
             ("bootstrap-from", self.bootstrap_from.is_some() || is_in_file),
             ("restore", self.restore.is_some()),
             ("grace-period", self.grace_period.is_some()),
             ("holders-stopped", self.holders_stopped == Some(true)),
         ];
-        let warn = |name| {
-            format!(
+        let judge = |name| {
+            if !belongs_to_cluster(data_dir) {
+                return Err(ConfigError::new(name, EMPTY_NODE_ADVICE));
+            }
+            Ok(format!(
                 "{name}: ignored. Remove the setting. To restore a cluster, run `leasehold cluster init --from BACKUP`"
-            )
+            ))
         };
-        settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| warn(name)).collect()
+        settings.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| judge(name)).collect()
     }
 }

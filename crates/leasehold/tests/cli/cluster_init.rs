@@ -153,7 +153,7 @@ fn bad_backup_is_rejected_and_one_larger_than_a_message_is_restored() {
 }
 
 #[test]
-fn leftover_restore_setting_neither_stops_a_node_nor_forms_a_cluster() {
+fn leftover_restore_setting_stops_only_an_empty_node() {
     let mut original = Cluster::start();
     let backup = save_backup(&original);
     let (token, _) = original.acquire("a");
@@ -162,6 +162,8 @@ fn leftover_restore_setting_neither_stops_a_node_nor_forms_a_cluster() {
     assert_eq!(original.get_lock("a")["holders"][0]["token"], token);
     let log = original.stop_all_and_read_logs(rustix::process::Signal::TERM).concat();
     assert!(log.contains("bootstrap-from: ignored"), "{log}");
-    let emptied = Cluster::start_subset(1, 1, &leftovers);
-    eventually("the node waits", || emptied.run(["cluster", "status"]).stderr.contains(ADVICE));
+    // Up to 0.6.0, this command validated a backup. It must not pass one that it has not read.
+    let mut check = leasehold();
+    check.args(["serve", "--bootstrap", "--restore", "/missing", "--check", "--data-dir"]);
+    assert_fails(run(check.arg(original.dir.path().join("empty"))), 64, "use --rehearse-from BACKUP --check");
 }

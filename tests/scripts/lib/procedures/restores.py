@@ -48,10 +48,6 @@ async def lose_everything(world: World) -> None:
     for machine in production.machines:
         await machine.crash()
     _, abandoned = _replace_machines(world, list(production.machines))
-    if world.chance(0.3, "the config files have the settings of an earlier release's restore"):
-        for machine in production.machines:
-            machine.settings.update({"bootstrap": True, "bootstrap-from": world.backup.file})
-        production.configure()
     await _boot_empty(world, production.machines)
     if world.chance(0.5, "the operator comes late"):
         await until_waiting(production)
