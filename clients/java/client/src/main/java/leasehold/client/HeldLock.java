@@ -10,6 +10,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Threads;
 import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.Hold;
 import leasehold.client.internal.hold.HoldHandle;
@@ -146,6 +147,7 @@ public final class HeldLock implements AutoCloseable {
      * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. Its next {@link #close} then counts as the end
      * of an interrupted block, because a try-with-resources statement does not pass on its exception. While other
      * threads run, that call leaves the lock to expire. To release it, close it again once the work has stopped.
+     * A block that ends while Spring's shutdown destroys its beans counts as interrupted, too.
      */
     public HeldLock interruptOnLoss() {
         handle.interrupter.arm(Thread.currentThread());
@@ -273,7 +275,18 @@ public final class HeldLock implements AutoCloseable {
             interruptedTaskThread = null;
             return true;
         }
-        return !isTaskOutcomeKnown && isInterruptedByStop();
+        return !isTaskOutcomeKnown && (isInterruptedByStop() || maySpringHaveInterrupted());
+    }
+
+    /**
+     * Spring interrupts the tasks that outlast its wait when it destroys their scheduler, which is before this client's
+     * hook acts. The {@link InterruptedException} clears the thread's flag, so only the phase of the shutdown shows
+     * that a task may have left a job running on another thread. Once that phase is over, Spring has closed the client.
+     */
+    private boolean maySpringHaveInterrupted() {
+        return handle.interrupter.isArmedForCurrentThread()
+                && HoldHandle.isJvmExiting()
+                && (Threads.isSpringHookDestroyingBeans() || engine.isClosed());
     }
 
     private void close(Duration delay) {

@@ -70,7 +70,7 @@ public final class RealNode implements BeforeAllCallback, AfterAllCallback {
         }
     }
 
-    String address() {
+    public String address() {
         return http;
     }
 

@@ -12,6 +12,8 @@ public final class Threads {
     private static final String LAUNCHER_NAME = "DestroyJavaVM";
     private static final Set<String> SPRING_HOOK_NAMES =
             Set.of("SpringApplicationShutdownHook", "SpringContextShutdownHook");
+    /** A method of {@code AbstractApplicationContext}. Its API for this phase would make Spring a dependency. */
+    private static final String SPRING_DESTROY_METHOD = "destroyBeans";
 
     private Threads() {}
 
@@ -51,6 +53,14 @@ public final class Threads {
 
     public static boolean isSpringHook(Thread thread) {
         return SPRING_HOOK_NAMES.contains(thread.getName());
+    }
+
+    /** Returns whether Spring's hook, on another thread, has stopped waiting for tasks and is destroying the beans. */
+    public static boolean isSpringHookDestroyingBeans() {
+        return ofApplication().stream()
+                .filter(thread -> thread != Thread.currentThread() && isSpringHook(thread))
+                .flatMap(hook -> Arrays.stream(hook.getStackTrace()))
+                .anyMatch(frame -> frame.getMethodName().equals(SPRING_DESTROY_METHOD));
     }
 
     static void runCallback(Runnable task) {

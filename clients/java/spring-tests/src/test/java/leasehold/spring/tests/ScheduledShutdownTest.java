@@ -1,0 +1,48 @@
+package leasehold.spring.tests;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import java.nio.file.Path;
+import java.util.UUID;
+import java.util.stream.Collectors;
+import leasehold.client.RealNode;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.api.extension.RegisterExtension;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+
+/** Sends SIGTERM to a Spring Boot application during a ShedLock task. */
+@Timeout(120)
+class ScheduledShutdownTest {
+    @RegisterExtension
+    static final RealNode NODE = new RealNode();
+
+    @ParameterizedTest
+    @CsvSource({"true, 10m", "false, 100ms"})
+    void lockIsReleasedOnlyIfTaskEndsWhileSpringWaits(boolean jobEnds, String wait) throws Exception {
+        var namespace = UUID.randomUUID().toString();
+        var builder = new ProcessBuilder(
+                Path.of(System.getProperty("java.home"), "bin", "java").toString(),
+                "-XX:TieredStopAtLevel=1",
+                "-cp",
+                System.getProperty("surefire.test.class.path", System.getProperty("java.class.path")),
+                ScheduledProgram.class.getName(),
+                "--job-ends=" + jobEnds,
+                "--spring.lifecycle.timeout-per-shutdown-phase=" + wait);
+        builder.environment().keySet().removeIf(name -> name.startsWith("LEASEHOLD_"));
+        builder.environment().put("LEASEHOLD_HTTP", NODE.address());
+        builder.environment().put("LEASEHOLD_NAMESPACE", namespace);
+        var program = builder.redirectErrorStream(true).start();
+        try (var observer = NODE.builder().namespace(namespace).build()) {
+            var output = program.inputReader();
+            assertTrue(output.lines().anyMatch("works"::equals));
+            program.toHandle().destroy();
+            var log = output.lines().collect(Collectors.joining("\n"));
+            assertEquals(143, program.waitFor(), log);
+            assertEquals(!jobEnds, observer.get("report").isHeld(), log);
+        } finally {
+            program.destroyForcibly();
+        }
+    }
+}
