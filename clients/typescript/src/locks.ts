@@ -55,7 +55,7 @@ interface Overrides {
  * waits up to 3 s for background releases. After `process.exit()` or an unhandled `SIGTERM`, a lock stays held until its TTL expires, as
  * does one that is granted to a process that died while queued.
  *
- * Deno needs `--allow-net`, and `--allow-env` to read the environment.
+ * Deno needs `--allow-net`, `--allow-env` to read the environment, and `--allow-read` for a token or CA file.
  *
  * A browser can send requests to the node that served the page, or to nodes that list the page's origin in `http-origins`. A page keeps
  * its locks in a background tab, and releases them when it is closed. If the whole browser exits, they expire.
