@@ -16,6 +16,10 @@ use crate::redis_clients::{SENTINEL_MASTER, options_with_redis, redis_addresses,
 const ROUNDS: usize = 3;
 /// About two seconds of each program's load. Redisson needs one to find a restarted Sentinel.
 const CYCLES_PER_PHASE: usize = 200;
+/// redis-py moves only if the node closes its connection, and raises this if it sends a command at that moment ("Planned
+/// stops" in docs/reference/redis.md). Under this load, that happens at about one stop of the master in twenty.
+const CROSSED_CLOSE_ERROR: &str = "ConnectionError: Connection closed by server.";
+const CROSSED_CLOSES_MAX: usize = 2;
 
 fn start_program(name: &str, launcher: &Launcher, arguments: &[&str], sentinels: &[String]) -> Result<Program> {
     let mut command = launcher.command();
@@ -141,7 +145,9 @@ async fn other_libraries_have_no_more_errors_than_on_redis() -> Result<()> {
     }
     drop(cluster);
     for ((name, errors), on_redis) in results.into_iter().zip(count_errors_on_redis(&redis, failovers).await?) {
-        ensure!(errors.len() <= on_redis, "{name} had {on_redis} errors on Redis, but here: {errors:#?}");
+        let crossed_closes = errors.iter().filter(|error| *error == CROSSED_CLOSE_ERROR).count();
+        let allowed = on_redis + crossed_closes.min(CROSSED_CLOSES_MAX);
+        ensure!(errors.len() <= allowed, "{name} had {on_redis} errors on Redis, but here: {errors:#?}");
     }
     Ok(())
 }
