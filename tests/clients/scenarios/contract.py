@@ -94,8 +94,16 @@ async def work_outlasts_close(world: World) -> None:
     await world.locks.close()
     await world.require_holders(work)
     work.send("finish", "return")
-    if world.language not in differences.EXPIRE_WORK_AFTER_CLOSE:
-        await world.other.until(world.lock, is_free=True)
+    await world.other.until(world.lock, is_free=True)
+
+
+@contract()
+async def handle_outlasts_close(world: World) -> None:
+    hold = await world.locks.acquire(world.lock)
+    await world.locks.close()
+    await world.require_holders(hold)
+    hold.send("release")
+    await world.other.until(world.lock, is_free=True)
 
 
 @contract()

@@ -4,16 +4,12 @@ from harness.trial import ALL_APIS
 
 # `close` only waits for pending releases and reports. Locks, waits and watches continue.
 STAY_USABLE_AFTER_CLOSE = ("python", "asyncio", "typescript")
-# Work that outlasts `close` does not release its lock when it ends, because the client is gone by then. The lock expires.
-EXPIRE_WORK_AFTER_CLOSE = ("rust",)
-# They run no code at exit, or none that can wait for a response, so the lock expires.
-KEEP_LOCKS_AT_EXIT = ("go", "rust", "typescript")
+# They run no code at exit, or none that can wait for a response, so a queued request is left to expire.
+KEEP_WAITS_AT_EXIT = ("go", "rust", "typescript")
 # The runtime stops all other threads before the process ends, and the client then releases what is left.
 STOP_THREADS_AT_EXIT = ("python", "asyncio")
-# They cannot detect an exit, and `close` ends their renewals. A lock that the program has not released gets the loss signal, and expires.
-EXPIRE_LOCKS_AFTER_CLOSE = ("go", "rust")
-# Neither the runtime nor the client can end a callback. It runs until it returns or throws.
-INTERRUPT_NO_BLOCK = ("go", "typescript")
+# A program can go on after Ctrl-C, as a notebook does. The lock of the interrupted block then expires.
+EXPIRE_LOCK_AFTER_CTRL_C = ("python", "asyncio")
 # A lock or a wait is pending work for the event loop, so the process keeps running after the end of its main module.
 OUTLIVE_MAIN = ("typescript",)
 # The release returns normally and logs a warning. It is retried in the background, as in the other clients.

@@ -123,14 +123,12 @@ async def stopping_work(trial: Trial, way: str) -> None:
 async def worker_outlasts_stop(trial: Trial, way: str, verb: str) -> None:
     """The shutdown waits for a worker that never touches the lock, which is a plain handle or belongs to an interrupted block."""
     cluster, driver = await orderly_driver(trial)
-    is_renewed = trial.language not in differences.EXPIRE_LOCKS_AFTER_CLOSE
     lock, stop_file = trial.unique(verb), trial.directory / "stop"
-    hold = await driver.command(verb, lock, f"{lock} {SHORT_TTL_MS if is_renewed else LONG_TTL_MS} {stop_file}").held()
+    hold = await driver.command(verb, lock, f"{lock} {SHORT_TTL_MS} {stop_file}").held()
     await cluster.hold(lock)
     begin_exit(trial, driver, way)
     await driver.expect("orderly", "waiting")
-    if is_renewed:
-        await require_outlasts_ttl(cluster, hold)
+    await require_outlasts_ttl(cluster, hold)
     await require_successor(cluster, hold, has_lock=False)
     stop_file.touch()
     await hold.expect("worked")
@@ -146,7 +144,7 @@ async def only_thread(trial: Trial, way: str) -> None:
     hold = await driver.command("spawn", lock, f"{lock} {LONG_TTL_MS} -").held()
     await cluster.hold(lock)
     await leave(trial, driver, way)
-    await require_successor(cluster, hold, has_lock=trial.language not in differences.KEEP_LOCKS_AT_EXIT and way != "sigterm")
+    await require_successor(cluster, hold, has_lock=stops_other_threads(trial, way))
 
 
 async def waiting(trial: Trial, way: str) -> None:
@@ -159,7 +157,7 @@ async def waiting(trial: Trial, way: str) -> None:
     for waiter in waiters:
         events = driver.host.events[waiter.handle]
         require(events.empty() or events.get_nowait()[0] not in ("held", "busy"), "the exit looks like a result of the wait")
-    if trial.language not in differences.KEEP_LOCKS_AT_EXIT and (way != "sigterm" or trial.language == "java"):
+    if trial.language not in differences.KEEP_WAITS_AT_EXIT and (way != "sigterm" or trial.language == "java"):
         require_equal((await cluster.call("lock", name=lock))["waiters"], [])
 
 
@@ -173,9 +171,19 @@ async def exit_hook(trial: Trial, way: str) -> None:
     await cluster.until_queued(lock, 1)
     await leave(trial, driver, way)
     _, message = await hook.expect("hook-ended")
-    if trial.language not in differences.KEEP_LOCKS_AT_EXIT:
+    if trial.language not in differences.KEEP_WAITS_AT_EXIT:
         require("exiting" in message or "shutting down" in message, f"the acquire does not name the exit: {message}")
     require_equal(await cluster.tokens(lock), holders)
+
+
+async def renewed_after_close(trial: Trial, verb: str) -> None:
+    """The program goes on after it has closed its client, and so does a worker that never touches the lock."""
+    cluster, _, driver = await one_node(trial)
+    lock = trial.unique(verb)
+    hold = await driver.command(verb, lock, f"{lock} {SHORT_TTL_MS} {trial.directory / 'stop'}").held()
+    await cluster.hold(lock)
+    await driver.close()
+    await require_outlasts_ttl(cluster, hold)
 
 
 async def interrupted_block_expires(trial: Trial) -> None:
@@ -184,10 +192,7 @@ async def interrupted_block_expires(trial: Trial) -> None:
     await cluster.cli("track", lock := trial.unique("interrupted"))
     trial.cleanup.push_async_callback(cluster.cli, "untrack", lock)
     hold = await driver.command("delegate", lock, f"{lock} {SHORT_TTL_MS} {trial.directory / 'stop'}").held()
-    if trial.language in differences.STAY_USABLE_AFTER_CLOSE:
-        driver.process.send_signal(signal.SIGINT)
-    else:
-        driver.send("close")
+    driver.process.send_signal(signal.SIGINT)
 
     async def endings() -> list[str]:
         entries = (await cluster.call("history", name=lock))["entries"]
@@ -207,7 +212,9 @@ PLAYS: dict[str, Callable[..., Awaitable[None]]] = {
     "hook": exit_hook,
 }
 SCENARIOS = [
-    Scenario("interrupted-block-expires", interrupted_block_expires, without(differences.INTERRUPT_NO_BLOCK)),
+    Scenario("interrupted-block-expires", interrupted_block_expires, differences.EXPIRE_LOCK_AFTER_CTRL_C),
+    Scenario("handle-renewed-after-close", partial(renewed_after_close, verb="spawn"), ALL_APIS),
+    Scenario("block-renewed-after-close", partial(renewed_after_close, verb="delegate"), without(differences.STAY_USABLE_AFTER_CLOSE)),
     # The block may occupy the thread that reads the commands, so only a signal can stop it.
     Scenario("exit-sigterm-interrupted-block", partial(worker_outlasts_stop, way="sigterm", verb="delegate"), ALL_APIS),
     *(Scenario(f"exit-{way}-{name}", partial(play, way=way), ALL_APIS) for name, play in PLAYS.items() for way in WAYS),
