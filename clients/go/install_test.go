@@ -5,17 +5,9 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 )
-
-func TestInstallFromGitHub(t *testing.T) {
-	commands := readmeCommands(t, "go ")
-	repository := regexp.MustCompile("github.com/[^/]+/[^/]+").FindString(commands)
-	t.Setenv("GOPRIVATE", repository)
-	checkInstall(t, repository, commands)
-}
 
 func TestInstallFromGitServer(t *testing.T) {
 	placeholders := strings.NewReplacer("HOST", "git.example.org", "PATH", "infra/leasehold")

@@ -20,15 +20,15 @@
       <url>https://www.apache.org/licenses/LICENSE-2.0.txt</url>
     </license>
   </licenses>
-  <url>https://github.com/OWNER/leasehold</url>
+  <url>https://repository.invalid/owner/leasehold</url>
   <scm child.scm.url.inherit.append.path="false" child.scm.connection.inherit.append.path="false">
-    <url>https://github.com/OWNER/leasehold</url>
-    <connection>scm:git:https://github.com/OWNER/leasehold.git</connection>
+    <url>https://repository.invalid/owner/leasehold</url>
+    <connection>scm:git:https://repository.invalid/owner/leasehold.git</connection>
   </scm>
   <developers>
     <developer>
       <name>The Leasehold authors</name>
-      <url>https://github.com/OWNER/leasehold</url>
+      <url>https://repository.invalid/owner/leasehold</url>
     </developer>
   </developers>
 

@@ -11,7 +11,7 @@ from binary import Binary
 
 # `leasehold` is somebody else's on PyPI.
 PROJECT = "leasehold_cli"
-REPOSITORY = "https://github.com/OWNER/leasehold"
+REPOSITORY = "https://repository.invalid/owner/leasehold"
 DESCRIPTION = f"""# Leasehold
 
 [Leasehold]({REPOSITORY}) is a self-hosted distributed lock service. Use it when only one process at a time may run a job,
