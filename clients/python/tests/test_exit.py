@@ -148,7 +148,7 @@ class ExitTest(unittest.TestCase):
     def test_exit_under_gevent_leaves_the_lock_to_expire(self) -> None:
         if not importlib.util.find_spec("gevent"):
             dev_node.skip_loudly("the Python client is not tested with gevent: run tests/programs/install")
-        self.assertIn("another greenlet", run_program(GEVENT_PROGRAM, self.address, self.name).stderr)
+        self.assertIn("another green thread", run_program(GEVENT_PROGRAM, self.address, self.name).stderr)
         self.assertFalse(self.is_free())
 
 

@@ -55,6 +55,18 @@ locks = leasehold_client.Locks(address)
 locks.lock(name).acquire()
 multiprocessing.get_context("fork").Process(target=lambda: (os.read(reader, 1), print(locks.get(name).is_free))).start()
 """
+# The forked process inherits a `multiprocessing` child that it cannot join.
+INHERITED_CHILD_PROGRAM = """
+import multiprocessing.util, os, sys
+from leasehold_client import Locks
+reader, writer = os.pipe()
+multiprocessing.get_context("fork").Process(target=os.read, args=(reader, 1)).start()
+if forked := os.fork():
+    os.waitpid(forked, 0)
+    os.write(writer, b"x")
+else:
+    Locks(sys.argv[1]).lock(sys.argv[2], ttl=600).acquire()
+"""
 FIRST_ACQUIRE_PROGRAM = """
 import sys
 from leasehold_client import Locks
@@ -139,6 +151,10 @@ class ForkTest(unittest.TestCase):
                 result = run_program(CHILD_PROGRAM, dev_node.address(), first_import, first_import)
                 self.assertEqual((result.stdout, result.stderr), ("False\n", ""))
                 self.assertTrue(Locks(dev_node.address()).get(first_import).is_free)
+
+    def test_inherited_multiprocessing_child_does_not_prevent_the_release_at_exit(self):
+        run_program(INHERITED_CHILD_PROGRAM, dev_node.address(), self.id())
+        self.assertTrue(Locks(dev_node.address()).get(self.id()).is_free)
 
     def test_first_acquire_imports_no_module(self):
         """A child that is forked during an import in another thread would deadlock on that module."""

@@ -104,7 +104,7 @@ class EventLoopTest(unittest.TestCase):
         asyncio.run(wait())
 
     def test_non_asyncio_event_loop_is_rejected(self):
-        with self.assertRaisesRegex(RuntimeError, "With trio, use Locks in trio.to_thread.run_sync"):
+        with self.assertRaisesRegex(RuntimeError, "With another event loop, use Locks on a worker thread"):
             AsyncLocks("127.0.0.1:7402").lock("orders").__aenter__().send(None)
 
 

@@ -8,15 +8,15 @@ with locks.lock("orders") as lock:
 
 Threads and tasks:
 
-- One background thread renews all locks until they are released or the program exits, even while your threads, gevent greenlets or
+- One background thread renews all locks until they are released or the program exits, even while your threads, green threads or
   event loop are busy. A call into C that keeps the GIL, such as a slow regular expression, stops the renewals until it
   returns: choose a TTL above its duration, or move it to another process.
 - A thread or task that would wait for itself, or in a cycle with others, gets `NotAcquired` with the reason `deadlock`. Locks taken with
   `acquire` are exempt, and only log a warning.
 - A holder is a thread or task together with its `contextvars` context, so requests that share a pool thread take turns. In your own pool,
   use `contextvars.copy_context().run` for a job that returns while it holds a lock.
-- FastAPI runs a plain `def` dependency and its endpoint in separate contexts. Pass the lock to the endpoint, which would otherwise wait
-  for it, with a warning.
+- A web framework may run a plain `def` dependency and its endpoint in separate contexts. Pass the lock to the endpoint, which would
+  otherwise wait for it, with a warning.
 
 Processes:
 

@@ -1,4 +1,4 @@
-"""Actors: the threads, greenlets and tasks that acquire locks. The cluster uses their names to detect deadlocks.
+"""Actors: the threads, green threads and tasks that acquire locks. The cluster uses their names to detect deadlocks.
 
 A thread alone does not identify a holder. A web framework may enter a `with` block on a pool thread, and give that thread to another
 request before the block ends. Each request has its own `contextvars` context, so a hold belongs to a thread and a context together.
@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import asyncio
 import itertools
-import sys
 import threading
 import weakref
 from contextvars import ContextVar
 from typing import FrozenSet, Iterable, List, Mapping, MutableMapping, Optional, Set, Tuple
 
+from ._adapters.green_threads import current_green_thread
+from ._common.async_wait import running_loop
 from ._hold.hold import Hold
 from ._hold.state_machine import HELD, WAITING
 
@@ -25,7 +26,7 @@ _actor_numbers = itertools.count(1)
 
 
 class Actor:
-    """A thread, greenlet or task, and its holds.
+    """A thread, green thread or task, and its holds.
 
     Until a release is confirmed, the cluster may still attribute the hold to this actor, and report a false deadlock for its next request.
     """
@@ -85,15 +86,15 @@ def actor_of(owner: object, kind: str) -> Actor:
 
 def current_task_actor() -> Optional[Actor]:
     """Returns the actor for the current task, if any, even for the blocking API: tasks that share a thread must not share a lock."""
-    loop = asyncio._get_running_loop()  # Unlike `get_running_loop`, it does not raise, which would slow down every blocking acquire.
+    loop = running_loop()
     task = asyncio.current_task(loop) if loop else None
     return actor_of(task, "task") if task else None
 
 
 def current_thread_actor() -> Actor:
-    """Returns the actor for the current greenlet or thread. Greenlets, as in gevent, share a thread but block independently."""
-    greenlet = sys.modules.get("greenlet")
-    return actor_of(greenlet.getcurrent() if greenlet else threading.current_thread(), "thread")
+    """Returns the actor for the current green thread or thread. Green threads share a thread, but block independently."""
+    green_thread = current_green_thread()
+    return actor_of(threading.current_thread() if green_thread is None else green_thread, "thread")
 
 
 def current_actor() -> Actor:

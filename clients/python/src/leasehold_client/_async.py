@@ -11,7 +11,7 @@ from ._actor import RELEASE_WAIT_S, Actor, actor_of
 from ._arguments import Name, Named
 from ._base import CLOCK_CHECK_S, BaseLock, is_busy, is_timeout, reject_generator
 from ._client import BaseLocks
-from ._common.async_wait import wait_until_set
+from ._common.async_wait import running_loop, wait_until_set
 from ._common.latch import Latch
 from ._current import DecoratedCall
 from ._hold.engine import CANCEL_S_MAX, RELEASE_S_MAX, release_timeouts
@@ -198,7 +198,5 @@ class AsyncLock(BaseLock):
 
 
 def _check_loop() -> None:
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        raise RuntimeError("AsyncLocks requires a running asyncio event loop. With trio, use Locks in trio.to_thread.run_sync") from None
+    if running_loop() is None:
+        raise RuntimeError("AsyncLocks requires a running asyncio event loop. With another event loop, use Locks on a worker thread")

@@ -186,7 +186,7 @@ class BaseLock:
         return reentry.enter(self._handle)
 
     def _reentry_keys(self, locks: List[Named]) -> FrozenSet[Hashable]:
-        """The keys include the task and the thread or greenlet, because others may have a copy of the context."""
+        """The keys include the task and the thread or green thread, because others may have a copy of the context."""
         task = current_task_actor()
         return frozenset((self._client, task and task.number, current_thread_actor().number, lock_key(lock)) for lock in locks)
 

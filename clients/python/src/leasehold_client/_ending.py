@@ -8,6 +8,8 @@ import threading
 from types import FrameType
 from typing import Callable, Dict, Iterable, Optional
 
+from ._adapters.green_threads import is_green_thread_cancellation
+from ._common.async_wait import running_loop
 from ._hold.state_machine import FAILED_STATUS, SUCCESS_STATUS
 from .errors import LockLost
 
@@ -32,7 +34,7 @@ def _is_requested_stop(error: BaseException, is_exiting: bool) -> bool:
         return is_exiting and error.reason == "released"
     if isinstance(error, asyncio.CancelledError):
         return _was_cancel_requested()
-    return isinstance(error, getattr(sys.modules.get("greenlet"), "GreenletExit", ()))
+    return is_green_thread_cancellation(error)
 
 
 def is_interrupt(error: Optional[BaseException], is_exiting: bool) -> bool:
@@ -73,7 +75,7 @@ def exit_detector() -> Callable[[], bool]:
     """
     if threading.current_thread() is not threading.main_thread() or _has_main_thread_finished():
         return lambda: False
-    loop = asyncio._get_running_loop()
+    loop = running_loop()
 
     def is_runner_joining_threads() -> bool:
         return loop is not None and getattr(loop, "_executor_shutdown_called", False) and not loop.is_closed()

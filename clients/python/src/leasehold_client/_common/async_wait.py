@@ -31,6 +31,13 @@ class _Waiter:
         self.finish()
 
 
+def running_loop() -> Optional[asyncio.AbstractEventLoop]:
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 async def wait_until_set(latch: Latch, timeout: Optional[float] = None) -> None:
     """Returns once the latch is set, or after `timeout` seconds."""
     loop = asyncio.get_running_loop()

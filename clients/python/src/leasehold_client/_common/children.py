@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-import os
 import sys
-from typing import Callable
+from typing import TYPE_CHECKING, Callable
+
+if TYPE_CHECKING:
+    from multiprocessing.process import BaseProcess
 
 # Finalizers with a negative priority run after the children have been joined.
 AFTER_JOIN_PRIORITY = -1
@@ -24,6 +26,12 @@ def run_after_children(handler: Callable[[], None]) -> None:
 
 
 def _has_children() -> bool:
-    """After `os.fork`, the list still has the parent's children. `multiprocessing` cannot join those, and then runs no finalizer."""
-    children = sys.modules["multiprocessing"].active_children()
-    return any(getattr(child, "_parent_pid", os.getpid()) == os.getpid() for child in children)
+    return any(map(_can_join, sys.modules["multiprocessing"].active_children()))
+
+
+def _can_join(child: BaseProcess) -> bool:
+    """After `os.fork`, the parent's children are still listed. `multiprocessing` fails to join those, and then runs no finalizer."""
+    try:
+        return child.is_alive()
+    except AssertionError:  # It has the same precondition as `join`.
+        return False

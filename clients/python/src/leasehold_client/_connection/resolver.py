@@ -11,7 +11,8 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Callable, List, Optional, Tuple
 
-from .._common.threads import start_thread, unpatched
+from .._adapters.green_threads import unpatched
+from .._common.threads import start_thread
 from .._common.timeouts import loop_time
 from .._selection.constants import LOOKUP_INTERVAL_MIN_MS
 from .addresses import Node

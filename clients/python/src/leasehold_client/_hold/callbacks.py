@@ -7,9 +7,10 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, Callable, Dict, Hashable, Optional
 
+from .._adapters.green_threads import unpatched
 from .._common.latch import Latch
 from .._common.log import log
-from .._common.threads import start_thread, unpatched
+from .._common.threads import start_thread
 
 # Bounds the memory that a blocked hook can use. Further calls are dropped.
 BACKLOG_MAX = 100_000

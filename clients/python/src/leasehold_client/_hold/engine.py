@@ -19,11 +19,12 @@ import weakref
 from contextlib import suppress
 from typing import Callable, Dict, Hashable, Iterable, Iterator, List, Protocol, Sequence, Set
 
+from .._adapters.green_threads import unpatched, uses_green_threads
 from .._common.children import run_after_children
 from .._common.clock import system_clock
 from .._common.latch import Latch
 from .._common.mailbox import Mailbox
-from .._common.threads import has_other_application_threads, start_thread, unpatched, uses_gevent
+from .._common.threads import has_other_application_threads, start_thread
 from .._common.timers import Timers
 from .._selection.constants import PAUSE_MS, PAUSES_MAX, RELEASE_WAIT_MS
 from ..errors import LeaseholdError
@@ -38,7 +39,7 @@ CANCEL_S_MAX = 0.25
 # How long an exit waits for the work under a lock to stop, and how often it checks.
 EXIT_GRACE_S, EXIT_POLL_S = 3.0, 0.02
 ID_BATCH_SIZE = 32
-IN_USE_CAUSE = "another greenlet may still be working under it. Release it before the program exits, or when `lock.lost` is set"
+IN_USE_CAUSE = "another green thread may still be working under it. Release it before the program exits, or when `lock.lost` is set"
 UNCONFIRMED_CAUSE = "no node has confirmed its release"
 
 
@@ -153,10 +154,10 @@ class Engine:
         reported = Latch()
         self.call(lambda: self.callbacks.flush(reported))
         reported.wait(deadline - time.monotonic())
-        if in_use and not uses_gevent():
+        if in_use and not uses_green_threads():
             self._release_when_finalizing()
         else:
-            _report_expiry(in_use, IN_USE_CAUSE)  # Greenlets are never stopped: any destructor can switch to them.
+            _report_expiry(in_use, IN_USE_CAUSE)  # Green threads are never stopped: any destructor can switch to them.
             _report_expiry(holds, UNCONFIRMED_CAUSE)
         if not in_use:
             self.call(self._stop)
@@ -262,7 +263,7 @@ def engine() -> Engine:
         raise exit_error()
     process = os.getpid()
     if process not in _engines:
-        _abandon_inherited_engines()  # Programs that embed Python, such as uWSGI, may skip its fork hooks.
+        _abandon_inherited_engines()  # Programs that embed Python may skip its fork hooks.
         created = Engine()
         # Another thread or a signal handler may have created an engine first.
         if _engines.setdefault(process, created) is not created:
@@ -294,7 +295,7 @@ def exit_error() -> BaseException:
 def _has_crashed() -> bool:
     """Returns whether an uncaught exception has ended the program.
 
-    The interpreter stores its traceback before the exit handlers run. So do a prompt and tools such as pytest, which then go on. A tool's
+    The interpreter stores its traceback before the exit handlers run. So do a prompt and test runners, which then go on. A runner's
     traceback does not begin at the bottom of the stack.
     """
     traceback = getattr(sys, "last_traceback", None)
