@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 
 import dev_node
 from leasehold_client import AsyncLocks, LeaseholdError, LockLost, Locks
@@ -42,6 +43,59 @@ async def main():
 
 asyncio.run(main())
 """
+# Each program runs `work` on a pool under the lock. The pool's own `with` waits for it, so Python has not begun to exit by then.
+DRAINING_PRELUDE = f"""
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+pool = ThreadPoolExecutor()
+pool.submit(int).result()
+locks, async_locks = Locks(address, ttl={SHORT_TTL_S}), AsyncLocks(address, ttl={SHORT_TTL_S})
+
+def start_work():
+    work = pool.submit(sys.stdin.readline)
+    print("working", flush=True)
+    return work
+"""
+DRAINING_PROGRAMS = {
+    "block": """
+with pool, locks.lock(name):
+    start_work().result()
+""",
+    "reentrant decorator": """
+lock = locks.lock(name, reentrant=True)
+with pool:
+    lock(lock(lambda: start_work().result()))()
+""",
+    "pool around the event loop": """
+@async_locks.lock(name)
+async def main():
+    await asyncio.wrap_future(start_work())
+
+with pool:
+    asyncio.run(main())
+""",
+    # The task is ready to run when it is cancelled, so its CancelledError has no SystemExit as its context.
+    "busy task": """
+async def main():
+    async with async_locks.lock(name):
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, sys.exit)
+        start_work()
+        while True:
+            await asyncio.sleep(0)
+
+with pool:
+    asyncio.run(main())
+""",
+    "pool in a busy task": """
+async def main():
+    with pool, locks.lock(name):
+        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, sys.exit)
+        start_work()
+        while True:
+            await asyncio.sleep(0)
+
+asyncio.run(main())
+""",
+}
 DAEMON_PROGRAM = """
 gc.disable()
 start_idle_thread()
@@ -107,16 +161,28 @@ class ExitTest(unittest.TestCase):
     def is_free(self) -> bool:
         return self.locks.get(self.name).is_free
 
-    def assert_renewed_until_the_worker_ends(self, program: str) -> None:
-        command = [sys.executable, "-c", PRELUDE + program, self.address, self.name]
-        process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
-        assert process.stdout
-        self.addCleanup(process.kill)
-        self.assertEqual(process.stdout.readline(), "working\n")
-        process.send_signal(signal.SIGINT)
-        self.assertFalse(self.locks.lock(self.name, timeout=2 * SHORT_TTL_S).acquire())
-        process.communicate(timeout=TIMEOUT_S)
-        self.assertTrue(self.is_free())
+    def assert_renewed_until_the_worker_ends(self, *programs: str, stop: signal.Signals = signal.SIGINT) -> None:
+        """Runs the programs concurrently, each with its own lock."""
+        processes = {}
+        for number, program in enumerate(programs):
+            name = f"{self.name}-{number}"
+            command = [sys.executable, "-c", PRELUDE + program, self.address, name]
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            assert process.stdout
+            self.addCleanup(process.kill)
+            self.assertEqual(process.stdout.readline(), "working\n")
+            process.send_signal(stop)
+            processes[name] = process
+        with ThreadPoolExecutor(len(programs)) as pool:
+            successors = {name: pool.submit(self.locks.lock(name, timeout=2 * SHORT_TTL_S).acquire) for name in processes}
+        self.assertEqual([name for name, successor in successors.items() if successor.result()], [])
+        for name, process in processes.items():
+            process.communicate(timeout=TIMEOUT_S)
+            self.assertTrue(self.locks.get(name).is_free)
+
+    def test_system_exit_keeps_the_lock_while_the_program_waits_for_its_pool(self) -> None:
+        programs = (DRAINING_PRELUDE + program for program in DRAINING_PROGRAMS.values())
+        self.assert_renewed_until_the_worker_ends(*programs, stop=signal.SIGTERM)
 
     def test_ctrl_c_keeps_the_lock_until_the_pool_has_ended(self) -> None:
         self.assert_renewed_until_the_worker_ends(POOL_PROGRAM)
@@ -204,6 +270,44 @@ class CaughtInterruptTest(unittest.TestCase):
             thread.start()
             thread.join()
             self.assertEqual([next(events).type for _ in range(2)], ["granted", "expired"])
+
+    def test_only_system_exit_keeps_renewing_if_the_program_goes_on(self) -> None:
+        async def cancelled_by_the_runner(entered: asyncio.Event) -> None:
+            async with AsyncLocks(dev_node.address()).lock(f"{self.name}/runner", ttl=SHORT_TTL_S):
+                entered.set()
+                await asyncio.Event().wait()
+
+        async def leave_a_task() -> None:
+            entered = asyncio.Event()
+            asyncio.create_task(cancelled_by_the_runner(entered))
+            await entered.wait()
+
+        async def go_on_after_ctrl_c() -> None:
+            with self.assertRaises(KeyboardInterrupt), self.locks.lock(f"{self.name}/ctrl-c", ttl=2 * SHORT_TTL_S):
+                raise KeyboardInterrupt
+            await asyncio.to_thread(wait_until, lambda: self.locks.get(f"{self.name}/ctrl-c").is_free)
+
+        with self.assertRaises(SystemExit), self.locks.lock(f"{self.name}/exit", ttl=SHORT_TTL_S) as kept:
+            sys.exit()
+        self.addCleanup(kept.release)
+        asyncio.run(leave_a_task())
+        asyncio.run(go_on_after_ctrl_c())
+        self.assertEqual([info.name for info in self.locks.list(f"{self.name}/") if not info.is_free], [f"{self.name}/exit"])
+
+    def test_wait_for_a_lock_that_system_exit_keeps_fails_with_the_remedy(self) -> None:
+        with self.assertRaises(SystemExit), self.locks.lock(self.name) as kept:
+            sys.exit()
+        self.addCleanup(kept.release)
+        with self.assertRaisesRegex(LeaseholdError, "call `release` on the lock of that block"):
+            self.locks.lock(self.name, timeout=TIMEOUT_S).acquire()
+
+    def test_cleanup_block_that_fails_during_an_exit_releases_at_once(self) -> None:
+        try:
+            sys.exit()
+        except SystemExit:
+            with self.assertRaises(ValueError), self.locks.lock(self.name):
+                raise ValueError
+        self.assertTrue(self.is_free())
 
     def test_interrupt_of_an_inner_block_leaves_the_release_to_the_outer_one(self) -> None:
         with self.locks.lock(self.name, reentrant=True) as outer:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 import math
+import sys
 import threading
 from contextlib import suppress
 from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
@@ -14,7 +15,8 @@ from ._client import BaseLocks
 from ._common.latch import Latch
 from ._common.log import log
 from ._common.threads import has_other_application_threads
-from ._ending import exit_detector, exit_status_of, is_interrupt
+from ._ending import exit_status_of, is_interrupt, related_errors
+from ._exit_detector import exit_detector
 from ._hold.hold import Hold
 from ._hold.reporter import Reporter
 from ._hold.state_machine import FAILED_STATUS, HELD, LOST, WAITING
@@ -38,6 +40,8 @@ class BaseLock:
     """Whether the lock was acquired by a `with` statement."""
     _next_loss: Optional[Latch] = None
     """The latch of a `lost` event that was read before the lock was granted. It follows later acquires until it is set."""
+    _earlier_error: Optional[BaseException] = None
+    """The exception that the program was handling when it entered this object's outermost block."""
 
     def __init__(
         self,
@@ -226,10 +230,14 @@ class BaseLock:
             self._warn(hold, f"the release of {self} is not confirmed: the lock may stay held until its lease expires")
 
     def _enter_block(self) -> None:
+        if not self._blocks:
+            self._earlier_error = sys.exception()
         self._blocks.append(_caller())
 
     def _leave_block(self) -> None:
         del self._blocks[-1:]  # A forked child may have cleared the list.
+        if not self._blocks:
+            self._earlier_error = None
 
     def _end_block(self, error: Optional[BaseException]) -> bool:
         """Sets the exit status of the release, if this is the outermost block. Returns whether the block must call `release`.
@@ -239,12 +247,15 @@ class BaseLock:
         hold = self._hold
         if hold and (not self._reentry or self._reentry.is_outermost(self._handle)):
             hold.end_block(exit_status_of(error, is_exiting=hold.is_stopped))
-        if not (hold and is_interrupt(error, is_exiting=hold.is_exiting) and has_other_application_threads()):
+        if hold is None or error is None:
+            return True
+        errors = related_errors(error, self._earlier_error)
+        if not (is_interrupt(errors, is_exiting=hold.is_exiting) and has_other_application_threads()):
             return True
         if not hold.is_in_use or hold.is_inherited or (self._reentry and self._reentry.is_shared(self._handle)):
             return True
         self._is_with_block = False  # `__del__` must not release the lock either.
-        hold.interrupt(exit_detector())
+        hold.interrupt(exit_detector(errors))
         if self._reentry:
             self._reentry.leave(self._handle)
         return False

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import sys
-import threading
+import inspect
 from types import FrameType
-from typing import Callable, Dict, Iterable, Optional
+from typing import Dict, Iterable, List, Optional
 
 from ._adapters.green_threads import is_green_thread_cancellation
-from ._common.async_wait import running_loop
 from ._hold.state_machine import FAILED_STATUS, SUCCESS_STATUS
 from .errors import LockLost
 
@@ -37,26 +35,27 @@ def _is_requested_stop(error: BaseException, is_exiting: bool) -> bool:
     return is_green_thread_cancellation(error)
 
 
-def is_interrupt(error: Optional[BaseException], is_exiting: bool) -> bool:
-    """Returns whether a shutdown has ended the block, as opposed to the block's own work or its caller.
+def is_interrupt(errors: Iterable[BaseException], is_exiting: bool) -> bool:
+    """Returns whether a shutdown has ended the block, as opposed to the block's own work or its caller."""
+    return any(_is_shutdown_signal(error, is_exiting) for error in errors)
 
-    A handler or a failed cleanup may have replaced the interrupt with another exception, so all that led to `error` count.
+
+def related_errors(error: Optional[BaseException], earlier: Optional[BaseException] = None) -> List[BaseException]:
+    """Returns `error` with its causes, contexts and group members. They can form a cycle.
+
+    A handler or a failed cleanup may have replaced an interrupt with another exception, so all that led to `error` count. `earlier` is the
+    exception that the program was handling when the block began. It is the context of every error in the block, but has not ended it.
     """
-    return any(_is_shutdown_signal(part, is_exiting) for part in _related_errors(error))
-
-
-def _related_errors(error: Optional[BaseException]) -> Iterable[BaseException]:
-    """Returns `error` with its causes, contexts and group members. They can form a cycle."""
     found: Dict[int, BaseException] = {}
     pending = [error]
     while pending:
         part = pending.pop()
         if part is not None and id(part) not in found:
             found[id(part)] = part
-            pending += part.__cause__, part.__context__
+            pending += (link for link in (part.__cause__, part.__context__) if link is not earlier)
             if isinstance(part, BaseExceptionGroup):
                 pending += part.exceptions
-    return found.values()
+    return list(found.values())
 
 
 def _is_shutdown_signal(error: BaseException, is_exiting: bool) -> bool:
@@ -67,38 +66,26 @@ def _is_shutdown_signal(error: BaseException, is_exiting: bool) -> bool:
     return isinstance(error, (KeyboardInterrupt, SystemExit))
 
 
-def exit_detector() -> Callable[[], bool]:
-    """Returns a function that reports whether the interrupt of the calling block has led to an exit that now waits for other threads.
-
-    Those waits precede all exit handlers, and neither `threading` nor `asyncio` publishes them. An interrupt on another thread ends only
-    that thread, and one after the main thread has finished cannot begin an exit.
-    """
-    if threading.current_thread() is not threading.main_thread() or _has_main_thread_finished():
-        return lambda: False
-    loop = running_loop()
-
-    def is_runner_joining_threads() -> bool:
-        return loop is not None and getattr(loop, "_executor_shutdown_called", False) and not loop.is_closed()
-
-    return lambda: _has_main_thread_finished() or is_runner_joining_threads()
-
-
-def _has_main_thread_finished() -> bool:
-    """`main_thread().is_alive()` would not do: Python changes it only after it has waited for thread pools."""
-    return bool(getattr(threading, "_SHUTTING_DOWN", False))
-
-
 def _is_runner_shutting_down() -> bool:
     """Returns whether `asyncio.run` is cancelling its tasks. That is how Ctrl-C and `sys.exit` reach a task, which may await a thread.
 
-    The runner cancels all tasks when it ends, and the main task on Ctrl-C. It publishes neither, but it is on the stack.
+    The runner cancels all tasks when it closes, and the main task on Ctrl-C. Through the public API, both look like any other cancellation,
+    which must release the lock. But the runner is on the stack.
     """
-    frame: Optional[FrameType] = sys._getframe()
-    while frame:
-        if frame.f_globals.get("__name__") == "asyncio.runners":
-            return frame.f_code.co_name == "_cancel_all_tasks" or bool(getattr(frame.f_locals.get("self"), "_interrupt_count", 0))
+    frame = _runner_frame()
+    return frame is not None and (is_runner_closing() or bool(getattr(frame.f_locals.get("self"), "_interrupt_count", 0)))
+
+
+def is_runner_closing() -> bool:
+    frame = _runner_frame()
+    return frame is not None and frame.f_code.co_name == "_cancel_all_tasks"
+
+
+def _runner_frame() -> Optional[FrameType]:
+    frame = inspect.currentframe()
+    while frame and frame.f_globals.get("__name__") != "asyncio.runners":
         frame = frame.f_back
-    return False
+    return frame
 
 
 def _was_cancel_requested() -> bool:

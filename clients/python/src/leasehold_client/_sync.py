@@ -116,7 +116,8 @@ class Lock(BaseLock):
     confirmed after 3 s is logged, and retried in the background. A block that raises or loses its lock is recorded as a failed run.
 
     While other threads run, a block that KeyboardInterrupt or SystemExit ends does not release the lock, and sets `lost`. The lock is then
-    released at the end of the exit, or by a call of `release`. If the program goes on without one, the lock expires.
+    released at the end of the exit, or by a call of `release`. If the program goes on without one, the lock expires, except after a
+    SystemExit on the main thread: then it is renewed until the process ends.
     """
 
     _lost: Optional[Loss] = None

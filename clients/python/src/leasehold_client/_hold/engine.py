@@ -47,10 +47,12 @@ class ActiveHold(LeftHold, Protocol):
     """The interface that the engine needs to release a hold at exit."""
 
     done: Latch
-    settled: Latch
     lost: Latch
     is_in_use: bool
     is_interrupted: bool
+
+    @property
+    def is_queued(self) -> bool: ...
 
     @property
     def is_kept_for_exit(self) -> bool: ...
@@ -247,7 +249,7 @@ class Engine:
         """The exit waits for each non-daemon thread. It would never end if that thread waited for a lock that is kept until the exit."""
         kept = {(hold.cluster, key) for hold in self.holds if hold.is_kept_for_exit for key in hold.lock_keys()}
         for hold in list(self.holds) if kept else ():
-            if not hold.settled.is_set and any((hold.cluster, key) in kept for key in hold.lock_keys()):
+            if hold.is_queued and any((hold.cluster, key) in kept for key in hold.lock_keys()):
                 hold.stop()
 
 

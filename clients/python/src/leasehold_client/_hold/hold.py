@@ -15,7 +15,7 @@ from .._selection.constants import PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABL
 from ..errors import LeaseholdError
 from .cluster import Cluster
 from .engine import Engine, exit_error
-from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, lock_lost
+from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, kept_lock_error, lock_lost
 from .notices import NOTICE_AFTER_S, claim_notice, describe_holders
 from .reporter import Reporter
 from .state_machine import FAILED_STATUS, FAILED, HELD, LOST, LOST_STATUS, MAX_HOLD, RELEASED, WAITING, StateMachine
@@ -118,6 +118,11 @@ class Hold:
         return bool(self._machine.tokens)
 
     @property
+    def is_queued(self) -> bool:
+        """Whether a node has responded that the request must wait. Only the engine thread may read it."""
+        return self._machine.state == WAITING and self._machine.has_response
+
+    @property
     def is_inherited(self) -> bool:
         """Whether the hold was inherited from a parent process through a fork."""
         return self._engine.is_inherited
@@ -181,7 +186,7 @@ class Hold:
         if self._machine.tokens:
             return None
         if self.is_stopped:
-            raise exit_error()
+            raise exit_error() if self._engine.is_exiting else kept_lock_error(self._names)
         return self.error()
 
     def end_block(self, exit_status: Optional[int]) -> None:
@@ -200,8 +205,7 @@ class Hold:
     def interrupt(self, has_exit_begun: Callable[[], bool]) -> None:
         """Signals the loss, and keeps the locks for the threads that may still work under them.
 
-        It is not known yet whether the program will exit or catch the interrupt. Renewals therefore pause, and resume once the exit has
-        begun. If the program goes on, they never resume, and the locks expire.
+        The locks are renewed only while `has_exit_begun` returns true. If the program goes on instead, they expire.
         """
         self._has_exit_begun = has_exit_begun
         self.is_interrupted = True

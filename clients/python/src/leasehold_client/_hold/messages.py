@@ -57,6 +57,13 @@ def lock_lost(locks: Sequence[str], reason: str, cause: str = "", note: "str | N
     return LockLost(f"lost {', '.join(locks)}: {cause or LOSS_MESSAGES[reason]}" + (f' ("{note}")' if note else ""), reason, note)
 
 
+def kept_lock_error(locks: Sequence[str]) -> LeaseholdError:
+    return LeaseholdError(
+        f"cannot acquire {', '.join(locks)}: the program is exiting, and an interrupted block keeps the lock until the process ends. "
+        "If the program goes on instead, call `release` on the lock of that block first"
+    )
+
+
 def _describe_denial(machine: StateMachine, names: str) -> str:
     response = machine.response
     if machine.reason == "deadlock":
