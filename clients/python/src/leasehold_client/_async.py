@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from types import TracebackType
-from typing import Any, Awaitable, Callable, List, Literal, Optional, Type, TypeVar, cast
+from typing import Any, Awaitable, Callable, List, Literal, Optional, ParamSpec, Tuple, Type, TypeVar, cast
 
 from ._actor import RELEASE_WAIT_S, Actor, actor_of
 from ._arguments import Name, Named
@@ -18,11 +18,15 @@ from ._hold.engine import CANCEL_S_MAX, RELEASE_S_MAX, release_timeouts
 from ._hold.hold import Hold
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
+from ._loss_scope import LossScope
 from ._reader import Reader
+from ._thread_call import call_in_thread
 from ._watch import AsyncWatch
 from .errors import LeaseholdError, LockLost
 
 Function = TypeVar("Function", bound=Callable[..., Awaitable[Any]])
+Arguments = ParamSpec("Arguments")
+Result = TypeVar("Result")
 
 
 class AsyncLocks(BaseLocks):
@@ -93,18 +97,31 @@ class Loss(asyncio.Event):
         self.latch.set()
 
     async def wait(self) -> Literal[True]:
-        await wait_until_set(self.latch)
+        if not self.latch.is_set:  # Otherwise the wait could be the `await` at which the loss cancels the block.
+            await wait_until_set(self.latch)
         return True
 
 
 class AsyncLock(BaseLock):
-    """A lock that is renewed until it is released, even while the event loop is blocked."""
+    """A lock that is renewed until it is released, even while the event loop is blocked.
+
+    A loss cancels the `async with` block, which then raises LockLost, as a block under `asyncio.timeout` raises TimeoutError. As with a
+    timeout, the client cancels the task that has entered the block, and does so once. A lock from `acquire` cancels nothing.
+
+    While other threads run, a block that the client or `asyncio.run` cancels does not release the lock, unless it catches the cancellation
+    and returns. `Lock` describes when such a lock ends. Any other cancelled block releases at once, so run threads with `to_thread`.
+    """
 
     _lost: Optional[Loss] = None
+    _scopes: Tuple[LossScope, ...] = ()
+    """One for each running `async with` block of this object, outermost first."""
 
     @property
     def lost(self) -> asyncio.Event:
-        """An event that is set when the lock is lost, but not when it is released. It may be read before the acquire."""
+        """An event that is set when the lock is lost, but not when it is released. It may be read before the acquire.
+
+        A block that is waiting for it resumes normally, and is cancelled at its next `await`.
+        """
         latch = self._loss_latch()
         if self._lost is None or self._lost.latch is not latch:
             self._lost = Loss(latch)
@@ -119,12 +136,17 @@ class AsyncLock(BaseLock):
         return error is None
 
     async def release(self) -> None:
-        """Releases the lock, once `at_least` has passed. Raises LockLost if it was lost earlier. Does nothing in a forked child."""
+        """Releases the lock, once `at_least` has passed and the functions of `to_thread` have returned.
+
+        Raises LockLost if the lock was lost earlier. Does nothing in a forked child.
+        """
         hold = self._hold
         if hold is None or hold.is_background_release or hold.is_inherited or self._leave_nested():
             return
-        is_delayed = self._at_least_remaining(hold) > 0
         try:
+            for pin in hold.pins.copy():
+                await wait_until_set(pin)
+            is_delayed = self._at_least_remaining(hold) > 0
             while is_delayed and (remaining := self._at_least_remaining(hold)):
                 await wait_until_set(hold.done, min(remaining, CLOCK_CHECK_S))
         finally:
@@ -134,6 +156,19 @@ class AsyncLock(BaseLock):
         for timeout in release_timeouts() if hold.state() != LOST else ():
             await wait_until_set(hold.done, timeout)  # On timeout or cancellation, the release continues in the background.
         self._check_release(hold)
+
+    async def to_thread(self, function: Callable[Arguments, Result], /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
+        """Like `asyncio.to_thread`, but keeps the lock until `function` has returned, because a thread cannot be cancelled.
+
+        A cancellation, including a timeout or a loss, is raised only after that, with the function's exception as its cause. A function
+        that has not started by then is skipped. If the lock is not held when the function would start, this raises LockLost instead.
+
+        The lock can still be lost, or reach `max_hold`, so a long function should call `check`.
+        """
+        _check_loop()
+        if self._hold is None or not self._hold.was_granted:
+            raise LeaseholdError(f"{self}: the lock has not been acquired")
+        return await call_in_thread(self._hold, functools.partial(function, *args, **kwargs))
 
     async def __aenter__(self) -> "AsyncLock":
         _check_loop()
@@ -145,13 +180,18 @@ class AsyncLock(BaseLock):
         if error:
             raise error
         self._enter_block()
+        if task and self._hold:
+            self._scopes += (LossScope(self._hold, task),)
         return self
 
     async def __aexit__(
         self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]
     ) -> None:
+        scope = self._scopes[-1] if self._scopes else None
+        self._scopes = self._scopes[:-1]
+        loss = scope.close(error) if scope else None
         try:
-            if self._end_block(error):
+            if self._end_block(error, is_cancelled_by_loss=scope is not None and scope.has_cancelled):
                 self._skip_at_least(error)
                 await self.release()
             self._raise_if_cut_short(error)
@@ -160,6 +200,8 @@ class AsyncLock(BaseLock):
                 raise
         finally:
             self._leave_block()
+        if loss:
+            raise loss
 
     def __call__(self, function: Function) -> Function:
         """Decorates an `async def`, so that each call runs under the lock. It gets its token from `current_lock`."""

@@ -239,7 +239,7 @@ class BaseLock:
         if not self._blocks:
             self._earlier_error = None
 
-    def _end_block(self, error: Optional[BaseException]) -> bool:
+    def _end_block(self, error: Optional[BaseException], is_cancelled_by_loss: bool = False) -> bool:
         """Sets the exit status of the release, if this is the outermost block. Returns whether the block must call `release`.
 
         An interrupt may have ended a wait for work on another thread, and that work goes on. The lock then stays held.
@@ -250,7 +250,8 @@ class BaseLock:
         if hold is None or error is None:
             return True
         errors = related_errors(error, self._earlier_error)
-        if not (is_interrupt(errors, is_exiting=hold.is_exiting) and has_other_application_threads()):
+        is_interrupted = is_cancelled_by_loss or is_interrupt(errors, is_exiting=hold.is_exiting)
+        if not (is_interrupted and has_other_application_threads()):
             return True
         if not hold.is_in_use or hold.is_inherited or (self._reentry and self._reentry.is_shared(self._handle)):
             return True

@@ -9,6 +9,7 @@ from typing import Dict, Iterable, List, Optional
 
 from ._adapters.green_threads import is_green_thread_cancellation
 from ._hold.state_machine import FAILED_STATUS, SUCCESS_STATUS
+from ._loss_scope import is_in_cancelled_block
 from .errors import LockLost
 
 
@@ -36,8 +37,8 @@ def _is_requested_stop(error: BaseException, is_exiting: bool) -> bool:
 
 
 def is_interrupt(errors: Iterable[BaseException], is_exiting: bool) -> bool:
-    """Returns whether a shutdown has ended the block, as opposed to the block's own work or its caller."""
-    return any(_is_shutdown_signal(error, is_exiting) for error in errors)
+    """Returns whether a shutdown or the client has ended the block, as opposed to the block's own work or its caller."""
+    return any(_is_interrupt_signal(error, is_exiting) for error in errors)
 
 
 def related_errors(error: Optional[BaseException], earlier: Optional[BaseException] = None) -> List[BaseException]:
@@ -58,11 +59,12 @@ def related_errors(error: Optional[BaseException], earlier: Optional[BaseExcepti
     return list(found.values())
 
 
-def _is_shutdown_signal(error: BaseException, is_exiting: bool) -> bool:
+def _is_interrupt_signal(error: BaseException, is_exiting: bool) -> bool:
+    """A loss that cancels a block interrupts the blocks inside it as CancelledError, and those around it as LockLost."""
     if isinstance(error, LockLost):
-        return is_exiting and error.reason == "released"
+        return (is_exiting and error.reason == "released") or isinstance(error.__cause__, asyncio.CancelledError)
     if isinstance(error, asyncio.CancelledError):
-        return _is_runner_shutting_down()
+        return is_in_cancelled_block() or _is_runner_shutting_down()
     return isinstance(error, (KeyboardInterrupt, SystemExit))
 
 

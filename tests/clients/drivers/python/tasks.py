@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Callable
+from typing import Any, Callable, Coroutine
 
 from driver import LEADER_TTL_S, Driver, Work, report
 from leasehold_client import AsyncLock, AsyncLocks, LeaseholdError
@@ -13,9 +13,21 @@ from leasehold_client.testing import AsyncFakeLocks
 from shutdown import EXIT_STEPS, outlive_sigint
 
 
+async def despite_losses(work: Coroutine[Any, Any, Any]) -> Any:
+    """Awaits the work even if a loss cancels this task, because only a command may end it. No other cancellation has a message."""
+    task = asyncio.create_task(work, eager_start=True)
+    while True:
+        try:
+            return await asyncio.shield(task)
+        except asyncio.CancelledError as cancellation:
+            if not cancellation.args:
+                task.cancel()
+                raise
+
+
 async def serve(calls: asyncio.Queue[tuple[Callable[[], Any], asyncio.Future[Any]]]) -> None:
     while True:
-        function, result = await calls.get()
+        function, result = await despite_losses(calls.get())
         try:
             result.set_result(await function())
         except Exception as error:
@@ -69,7 +81,7 @@ class TaskDriver(Driver):
     async def own(self, lock: AsyncLock, work: Work, worker: str) -> None:
         async def run() -> None:
             async with lock:
-                await work()
+                await despite_losses(work())
 
         await self.call(run, worker)
 

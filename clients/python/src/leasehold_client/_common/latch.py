@@ -22,6 +22,10 @@ class Latch:
         self.is_set = False
         self._callbacks: Dict[Callable[[object], object], None] = {}
 
+    @property
+    def has_callbacks(self) -> bool:
+        return bool(self._callbacks)
+
     def set(self, _cause: object = None) -> None:
         self.is_set = True
         if self._callbacks:

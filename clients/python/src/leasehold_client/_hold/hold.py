@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import math
-from typing import Callable, Dict, Hashable, Mapping, Optional, Sequence
+from contextlib import contextmanager
+from typing import Callable, Dict, Hashable, Iterator, Mapping, Optional, Sequence, Set
 
 from .._common.latch import Latch
 from .._common.log import log
@@ -41,12 +42,15 @@ class Hold:
     is_stopped = False
     """Whether the program is exiting, so that the wait or the work must end."""
     is_interrupted = False
-    """Whether a shutdown has ended the `with` block while other threads ran, so that the block has not released the locks."""
+    """Whether a shutdown or the client has ended the `with` block while other threads ran, so that the block has not released the locks."""
+    _was_lost_before_interrupt = False
     _has_exit_begun: Callable[[], bool]
     """Whether the exit has followed that interrupt."""
     is_block_running = False
     """Whether a `with` block has acquired the locks, and has not ended."""
     _exit_status: Optional[int] = None
+    is_loss_awaited = False
+    """Whether the program was waiting for `lost` when the loss was detected."""
 
     def __init__(
         self,
@@ -71,6 +75,10 @@ class Hold:
         """Set once the hold has ended and its release, if any, has finished."""
         self.lost = Latch()
         """Set if the locks are lost after being granted."""
+        self.loss_detected = Latch()
+        """Set after `lost`, but only by a real loss. An exit, an interrupt and the program itself can set `lost`, too."""
+        self.pins: Set[Latch] = set()
+        """One latch for each running `pinned` block. It is set when that block ends."""
         self.is_in_use, self._is_expired = True, False
         """Flags set by user threads: `is_in_use` is cleared on release, and `_is_expired` is set when the user observes the expiry."""
         self.is_background_release = False
@@ -156,7 +164,7 @@ class Hold:
         if state == HELD and not self.is_background_release and (self._is_expired or now >= local_deadline):
             if not self._is_expired:
                 self._is_expired = True
-                self.lost.set()
+                self._signal_loss()
                 self._engine.call(self.step)
             return LOST
         if (self.is_stopped or self.is_interrupted) and state == HELD and self.is_in_use:
@@ -177,8 +185,9 @@ class Hold:
             return lock_lost(self._names, "forked")
         if self.is_stopped and self._machine.state == HELD:
             return lock_lost(self._names, "released", "the program is exiting")
-        if self.is_interrupted and self.is_in_use and (self._machine.state == HELD or self._machine.reason == "expired"):
-            return lock_lost(self._names, "released", "its block was interrupted")
+        if self.is_interrupted and self.is_in_use and not self._was_lost_before_interrupt:
+            if self._machine.state == HELD or self._machine.reason == "expired":
+                return lock_lost(self._names, "released", "its block was interrupted")
         return hold_error(self._machine, self.state(), self._names)
 
     def acquire_error(self) -> Optional[LeaseholdError]:
@@ -192,9 +201,7 @@ class Hold:
     def end_block(self, exit_status: Optional[int]) -> None:
         """Records the ending of the outermost `with` block for the release, unless the block has released the locks itself."""
         if self.is_in_use:
-            # The exit makes `state` report a loss, too, but only to stop the work.
-            is_lost = self.state() == LOST and (self._is_expired or self._published_state[0] == LOST)
-            self._exit_status = LOST_STATUS if is_lost else exit_status
+            self._exit_status = LOST_STATUS if self._is_really_lost() else exit_status
         self.is_block_running = False
 
     def mark_crashed(self) -> None:
@@ -208,9 +215,28 @@ class Hold:
         The locks are renewed only while `has_exit_begun` returns true. If the program goes on instead, they expire.
         """
         self._has_exit_begun = has_exit_begun
+        self._was_lost_before_interrupt = self._is_really_lost()
         self.is_interrupted = True
         self.lost.set()
         self._engine.call(self.step)
+
+    @contextmanager
+    def pinned(self) -> Iterator[None]:
+        """Postpones a release until the block ends, and keeps the locks renewed after an interrupt. Raises LockLost if they are not held.
+
+        The pin is added before the state is read, and the engine reads the two in the opposite order. So either this thread sees a
+        concurrent release, or the engine sees the pin.
+        """
+        pin = Latch()
+        self.pins.add(pin)
+        try:
+            if self.state() != HELD:
+                raise self.error()
+            yield
+        finally:
+            self.pins.discard(pin)
+            self._engine.call(self.step)
+            pin.set()
 
     def release_body(self) -> Mapping[str, object]:
         """Returns the request that releases the locks, for a sender other than the state machine."""
@@ -232,6 +258,16 @@ class Hold:
 
     def warn_in_background(self, message: str) -> None:
         self._engine.call(lambda: self._engine.callbacks.submit(log.warning, message))
+
+    def _is_really_lost(self) -> bool:
+        """An exit or an interrupt makes `state` report a loss, too, but only to stop the work."""
+        return self.state() == LOST and (self._is_expired or self._published_state[0] == LOST)
+
+    def _signal_loss(self) -> None:
+        if self.lost.has_callbacks:
+            self.is_loss_awaited = True
+        self.lost.set()
+        self.loss_detected.set()
 
     def step(self) -> None:
         """Advances the hold. This method and all below it run on the engine thread."""
@@ -302,13 +338,13 @@ class Hold:
         # A user thread writes these in the opposite order, so a release is never seen without its status.
         is_in_use, self._machine.is_block_running = self.is_in_use, self.is_block_running
         self._machine.exit_status = self._machine.exit_status or self._exit_status
-        self._machine.may_renew = not self.is_interrupted or self.is_kept_for_exit
+        self._machine.may_renew = not self.is_interrupted or self.is_kept_for_exit or bool(self.pins)
         if now > self._timer_at + PAUSE_MS:
             self._cancel_timer()
             self._machine.on_pause(now)
         if self._is_expired:
             self._machine.expire(now)
-        if not is_in_use and (now >= self._release_at or self._machine.is_lapsing):
+        if not is_in_use and not self.pins and (now >= self._release_at or self._machine.is_lapsing):
             self._machine.release(now)
         return now
 
@@ -337,7 +373,7 @@ class Hold:
                 wake_at = min(wake_at, self._check_notice(now))
             elif self.is_background_release:
                 if machine.state == HELD:
-                    wake_at = self._release_at
+                    wake_at = math.inf if self.pins else self._release_at
                 else:
                     cluster.releases.add(self.done, self.lock_keys())
             elif machine.state == HELD and not machine.may_renew:
@@ -483,7 +519,7 @@ class Hold:
             if state != HELD and self._uses_long_polls:
                 self._release_long_poll_slot()
             if state == LOST and machine.tokens:
-                self.lost.set()
+                self._signal_loss()
                 if machine.reason == MAX_HOLD:  # Work that hangs never sees the loss.
                     self._engine.callbacks.submit(log.warning, str(self.error()))
                     self.wake()  # A release may be waiting for `at_least`.

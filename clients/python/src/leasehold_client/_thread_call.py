@@ -1,0 +1,43 @@
+"""Runs a blocking function under a lock for an asyncio task. `AsyncLock.to_thread` describes the behaviour."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+from typing import Callable, Optional, TypeVar
+
+from ._hold.hold import Hold
+
+Result = TypeVar("Result")
+
+
+async def call_in_thread(hold: Hold, function: Callable[[], Result]) -> Result:
+    """Two things protect the function. This coroutine outlasts it, so the block and all enclosing blocks stay open.
+
+    The hold is also pinned, for a block that ends without this coroutine: `gather` and `wait` leave their tasks behind, and a repeated
+    Ctrl-C abandons the event loop.
+    """
+    # Acquired by the thread to start the function, or by a cancellation to skip it, whichever is first.
+    start_permit = threading.Lock()
+
+    def run() -> Result:
+        if not start_permit.acquire(blocking=False):
+            raise asyncio.CancelledError
+        with hold.pinned():
+            return function()
+
+    future = asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, run)
+    cancellation: Optional[asyncio.CancelledError] = None
+    while not future.done():
+        try:
+            await asyncio.wait([future])  # Unlike `await future`, it does not pass a cancellation on to the future.
+        except asyncio.CancelledError as error:
+            cancellation = error
+            if start_permit.acquire(blocking=False):
+                future.cancel()
+    if cancellation is None:
+        return future.result()
+    if not future.cancelled() and future.exception() is not None:
+        raise cancellation from future.exception()
+    raise cancellation
