@@ -30,6 +30,7 @@ mod operator;
 mod options;
 mod persistent;
 mod random;
+mod reverted_disk;
 mod revocation_probe;
 mod rollback;
 mod run;

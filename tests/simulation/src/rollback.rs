@@ -1,13 +1,13 @@
 //! Rolls data directories back to older copies, after the rest of the run has finished and been checked.
 //!
-//! Locks granted since the copy was made may be granted again, which cannot be prevented. Fencing tokens must still
-//! increase, and once all nodes are back they must converge and serve requests.
+//! Unless a running node has them (`reverted_disk`), locks granted since the copy was made may be granted again.
+//! Fencing tokens must still increase, and once all nodes are back they must converge and serve requests.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::Result;
-use leasehold_client::ClientOptions;
+use anyhow::{Context, Result};
+use leasehold_client::{ClientOptions, Token};
 use leasehold_testkit::checker::{Recovery, Report, check_progress};
 use leasehold_testkit::clock::Moment;
 use leasehold_testkit::token_audit::{TokenAudit, acquire_token};
@@ -30,25 +30,44 @@ const RETRY_DELAY: Duration = Duration::from_millis(20);
 
 /// Acquires one lock after another and checks that the tokens increase. Cheap to clone.
 #[derive(Clone, Default)]
-struct TokenAuditor(Arc<Mutex<(TokenAudit, bool)>>);
+pub(super) struct TokenAuditor(Arc<Mutex<AuditorState>>);
+
+#[derive(Default)]
+struct AuditorState {
+    audit: TokenAudit,
+    last_grant: Option<AuditedGrant>,
+    is_stopped: bool,
+}
+
+/// A lock that the auditor holds for the rest of the run.
+#[derive(Clone)]
+pub(super) struct AuditedGrant {
+    pub(super) name: String,
+    pub(super) token: Token,
+}
 
 impl TokenAuditor {
-    /// Locks the audit state and the stop flag.
-    fn lock_state(&self) -> MutexGuard<'_, (TokenAudit, bool)> {
+    fn lock_state(&self) -> MutexGuard<'_, AuditorState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn grant_count(&self) -> u64 {
-        self.lock_state().0.grant_count
+        self.lock_state().audit.grant_count
+    }
+
+    pub(super) fn last_grant(&self) -> Result<AuditedGrant> {
+        self.lock_state().last_grant.clone().context("the auditor has not acquired any lock")
     }
 
     async fn run(self, options: ClientOptions, monitor: Monitor) -> turmoil::Result {
         let mut number = 0_u64;
-        while !self.lock_state().1 {
+        while !self.lock_state().is_stopped {
             number += 1;
-            match acquire_token(&options, &format!("audit-{number}")).await {
+            let name = format!("audit-{number}");
+            match acquire_token(&options, &name).await {
                 Some(token) => {
-                    let violation = self.lock_state().0.record(token);
+                    self.lock_state().last_grant = Some(AuditedGrant { name, token });
+                    let violation = self.lock_state().audit.record(token);
                     violation.into_iter().for_each(|violation| monitor.record_violation(violation));
                 }
                 None => sleep(RETRY_DELAY).await,
@@ -72,6 +91,7 @@ impl SimRun<'_> {
         let (host, host_monitor) = (auditor.clone(), monitor.clone());
         self.env.sim.host(HOST_NAME, move || host.clone().run(options.clone(), host_monitor.clone()));
         self.run_until_granted(&auditor, 1, "before the copies")?;
+        self.check_newest_log_wins(&auditor, &mut random)?;
 
         let mut nodes: Vec<u64> = self.env.nodes.keys().copied().collect();
         nodes.shuffle(&mut random);
@@ -81,7 +101,7 @@ impl SimRun<'_> {
             self.run_until_granted(&auditor, random.random_range(GRANTS_PER_PHASE), "after a copy")?;
         }
         let (rolled_back, lagging) = (nodes[0], nodes[1]);
-        match random.random_range(0..3) {
+        match random.random_range(0..4) {
             0 => {
                 monitor.log(format_args!("node {rolled_back} gets an older copy while the others go on"));
                 let until = self.step + random.random_range(DOWNTIME_STEPS);
@@ -95,6 +115,7 @@ impl SimRun<'_> {
                     self.env.roll_back_node(*id)?;
                 }
             }
+            2 => self.check_wait_for_newest_log_ends(&auditor, &mut random)?,
             _ => {
                 monitor.log(format_args!("node {rolled_back} gets an older copy, and node {lagging} was away"));
                 self.env.crash_node(lagging, CrashKind::ProcessKill, u64::MAX);
@@ -128,7 +149,7 @@ impl SimRun<'_> {
     }
 
     /// Steps the simulation until the auditor has received `grants` more grants.
-    fn run_until_granted(&mut self, auditor: &TokenAuditor, grants: u64, phase: &str) -> Result<()> {
+    pub(super) fn run_until_granted(&mut self, auditor: &TokenAuditor, grants: u64, phase: &str) -> Result<()> {
         let (since, goal) = (Moment::now(), auditor.grant_count() + grants);
         if !self.step_while(since, |_| auditor.grant_count() < goal)? {
             let problem = format!("C13: no lock is granted within {:?} {phase}", self.heal_timeout);
@@ -137,14 +158,18 @@ impl SimRun<'_> {
         Ok(())
     }
 
+    pub(super) fn step_until_all_ready(&mut self) -> Result<()> {
+        self.step_while(Moment::now(), |run| !run.env.nodes.keys().all(|id| run.env.monitor.is_ready(*id))).map(drop)
+    }
+
     /// Checks that, with all nodes back, the cluster grants locks and converges.
     fn check_rollback_recovery(&mut self, auditor: &TokenAuditor) -> Result<()> {
         let healed_at = Moment::now();
-        self.step_while(healed_at, |run| !run.env.nodes.keys().all(|id| run.env.monitor.is_ready(*id)))?;
+        self.step_until_all_ready()?;
         let before = auditor.grant_count();
         self.run_until_granted(auditor, 20, "after older copies were put back")?;
         let new_grants = auditor.grant_count() - before;
-        auditor.lock_state().1 = true;
+        auditor.lock_state().is_stopped = true;
         loop {
             let nodes = self.env.current_node_states();
             let recovery =

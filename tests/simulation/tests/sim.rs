@@ -52,6 +52,15 @@ fn concurrent_inits_form_one_cluster() {
 }
 
 #[test]
+fn reverted_disk_waits_for_a_running_node_with_newer_entries_but_not_for_ever() {
+    let args = "--seed 15 --once --steps 1 --clients 2 --level 9 --websocket --persistent none --rounds 0 --ask none";
+    let (output, summary) = run_sim_as_drawn(&args.split(' ').collect::<Vec<_>>()).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+    assert_eq!(summary["cases"]["reverted disk/newest log can win"], 3, "{summary}");
+    assert_eq!(summary["cases"]["reverted disk/newest log cannot win"], 1, "{summary}");
+}
+
+#[test]
 fn seeds_are_deterministic_and_violate_no_invariant() {
     let (output, summary) = run_sim(&["--seeds", "6", "--seed", "1", "--steps", "8000"]).unwrap();
     assert!(output.status.success(), "{}", violations_text(&summary));
