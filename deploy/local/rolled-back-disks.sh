@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Reverts the disks of a majority to older copies, as after restoring virtual machines from their snapshots.
 #
-# This scenario FAILS, and shows what a violation looks like. Leasehold's guarantees require that a majority of disks
-# keeps its synced data. Here that majority forgets several seconds of grants and releases.
+# This scenario FAILS, and shows what a violation looks like. Leasehold's guarantees require that no disk forgets
+# data that it has synced. Here a majority forgets several seconds of grants and releases.
 . "$(dirname "$0")/lib/scenario.sh"
 [ $# = 0 ] || bad_usage "unexpected argument '$1': use --nodes COUNT, --config FILE or --secret-file FILE"
 majority=$(seq -s ' ' $((nodes / 2 + 1)))

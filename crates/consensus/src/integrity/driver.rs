@@ -68,7 +68,7 @@ impl Integrity {
         result
     }
 
-    /// Queries the other members until the rollback check is complete, or openraft stops.
+    /// Queries the other members until this node may vote and campaign like any other, or openraft stops.
     pub(crate) async fn check_rollback(&self, leadership: &Leadership) {
         self.raft.runtime_config().elect(false);
         while let Some(reports) = self.query_acks(leadership).await
@@ -98,9 +98,12 @@ impl Integrity {
         Some(AckReports {
             latest_ack: responses.iter().filter_map(|response| PeerAck::from_pb(response.promise?).ok()).max(),
             peers_last_log_id: responses.iter().filter_map(|response| log_id_from_pb(response.last?).ok()).max(),
+            responders: responses.iter().map(|response| RaftId(response.node_id)).collect(),
             all_responded: responses.len() == members.len(),
             own_vote_and_last_id: self.log.vote_and_last_id(),
             has_leader: leadership.known_leader().borrow().is_some(),
+            now: self.published.clock.monotonic(),
+            head_start: leadership.limits().head_start_of_newest_log(),
         })
     }
 

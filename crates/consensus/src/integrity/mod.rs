@@ -13,16 +13,18 @@
 //!    all vote requests, and does not campaign, until every query of this first round has returned, failed or timed
 //!    out. An unreachable member can therefore delay voting by one `IDENTIFY_TIMEOUT`, plus the allowance for round
 //!    trips.
-//! 4. If the node has everything that was reported, it votes normally, even if some or all members did not respond. It
-//!    repeats the query until all members respond or it has a leader, and a later response can still lead to step 5.
+//! 4. If the node has everything that was reported, it votes, even if some or all members did not respond. It repeats
+//!    the query until all members respond or it has a leader, and a later response can still lead to step 5 or 6.
 //! 5. If anything is missing, the directory was rolled back. The node does not campaign. It votes only for a candidate
 //!    that is newer than the vote it acknowledged, and whose log is at least as up to date as the entries it
 //!    acknowledged. This lasts until it has caught up, or until all members have responded, none has the entries, and
 //!    there is no leader.
+//! 6. A member that has restarted has lost its record of acknowledgements, but not its log. So while any member that
+//!    responds has a newer log, the node does not campaign, and votes only for a candidate that is as up to date. This
+//!    lasts until it has caught up, or for a bounded time.
 //!
-//! Rollback detection is therefore best effort. If the members that recorded the lost acknowledgements are unreachable,
-//! or have restarted and lost that record, a rolled-back node votes normally. It can then help to elect a leader that
-//! lacks committed entries, and locks can be lost (RULES.md, M77).
+//! If no member that has the lost entries responds, or none wins in that time, a rolled-back node votes normally. It
+//! can then help to elect a leader that lacks committed entries, and locks can be lost (RULES.md, M77).
 //!
 //! Independently of these steps, a node never votes for a candidate whose log is known to conflict with the entries
 //! that it has applied.
@@ -34,6 +36,7 @@
 //! actions. Each check has a module:
 //!
 //! - [`rollback`]: this node has lost votes or entries that it acknowledged. Implements steps 3 to 5.
+//! - [`newer_log`]: a running member has a newer log than this restarted node. Implements step 6.
 //! - [`log_conflict`]: a leader's log conflicts with entries that this node has applied. The node rejects that leader,
 //!   and stops if a majority follows it.
 //! - [`divergence`]: nodes have different state hashes after the same log entry. A node stops unless a majority of the
@@ -45,6 +48,7 @@ pub(crate) mod divergence;
 pub(crate) mod driver;
 pub(crate) mod foreign_cluster;
 mod log_conflict;
+mod newer_log;
 mod rollback;
 #[cfg(test)]
 mod tests;
@@ -52,6 +56,7 @@ mod tests;
 use self::divergence::{DivergenceCheck, HashReports};
 use self::foreign_cluster::{ForeignClusterCheck, PeerScan};
 use self::log_conflict::{ConflictingEntry, LeaderReport, LogConflictCheck};
+use self::newer_log::NewerLogCheck;
 use self::rollback::{AckReports, RollbackCheck};
 use crate::storage::stop_marker::StopMarker;
 use crate::types::{LeaderId, LogId, RaftId};
@@ -94,7 +99,7 @@ enum Action {
 
 #[derive(Debug, PartialEq, Eq)]
 enum Query {
-    /// What this node has acknowledged to each of the other members.
+    /// What this node has acknowledged to each of the other members, and their last entries.
     Acks,
     /// The last entry and the followers of the leader that opened the stream.
     Leader,
@@ -107,6 +112,7 @@ enum Query {
 pub(crate) struct IntegrityState {
     own_id: RaftId,
     rollback: RollbackCheck,
+    newer_log: NewerLogCheck,
     log_conflict: LogConflictCheck,
     pub(crate) divergence: DivergenceCheck,
     pub(crate) foreign_cluster: ForeignClusterCheck,
@@ -115,19 +121,20 @@ pub(crate) struct IntegrityState {
 
 impl IntegrityState {
     fn new(own_id: RaftId) -> Self {
-        let (rollback, log_conflict, divergence, foreign_cluster) = Default::default();
-        Self { own_id, rollback, log_conflict, divergence, foreign_cluster, is_stopping: false }
+        let (rollback, newer_log, log_conflict, divergence, foreign_cluster) = Default::default();
+        Self { own_id, rollback, newer_log, log_conflict, divergence, foreign_cluster, is_stopping: false }
     }
 
     fn step(&mut self, event: Event<'_>) -> Vec<Action> {
         let mut actions = match event {
             Event::VoteRequested { candidate, last_log_id } => {
                 let is_unsafe = self.rollback.rejects_vote(candidate, last_log_id)
+                    || self.newer_log.rejects_vote(last_log_id)
                     || self.log_conflict.recheck(candidate.node_id, last_log_id.map(|last| last.leader_id));
                 let message = "vote rejected: this node may have acknowledged entries that the candidate lacks";
                 Vec::from_iter(is_unsafe.then(|| Action::Reject(message.to_owned())))
             }
-            Event::AcksReported(reports) => self.rollback.on_acks(&reports),
+            Event::AcksReported(reports) => self.on_acks(&reports),
             Event::StreamOpened { leader } => self.log_conflict.on_stream_opened(leader),
             Event::EntriesReceived { leader, conflict } => self.log_conflict.on_entries(leader, conflict),
             Event::LeaderReported(report) => self.log_conflict.on_leader_report(self.own_id, &report),
@@ -147,5 +154,14 @@ impl IntegrityState {
             "a node must not campaign while it may lack acknowledged entries"
         );
         actions
+    }
+
+    fn on_acks(&mut self, reports: &AckReports) -> Vec<Action> {
+        self.rollback.on_acks(reports);
+        self.newer_log.on_acks(reports);
+        let may_campaign = self.rollback == RollbackCheck::Intact && !self.newer_log.is_deferring();
+        let is_done = may_campaign && (reports.all_responded || reports.has_leader);
+        let next_query = (!is_done).then_some(Action::Query(Query::Acks));
+        [Action::AllowCampaign(may_campaign)].into_iter().chain(next_query).collect()
     }
 }

@@ -6,9 +6,11 @@
 //! queries the other members for what it acknowledged to them. Until it has recovered all of that, it does not
 //! campaign, and votes only for candidates that have those entries.
 
-use super::{Action, Query};
+use std::collections::BTreeSet;
+use std::time::Duration;
+
 use crate::raft::acknowledgements::PeerAck;
-use crate::types::{LeaderId, LogId};
+use crate::types::{LeaderId, LogId, RaftId};
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum RollbackCheck {
@@ -27,11 +29,16 @@ pub(super) struct AckReports {
     pub(super) latest_ack: Option<PeerAck>,
     /// The most up-to-date last entry among the members that responded.
     pub(super) peers_last_log_id: Option<LogId>,
+    pub(super) responders: BTreeSet<RaftId>,
     pub(super) all_responded: bool,
     pub(super) has_leader: bool,
     /// This node's vote and last entry. They must be read after the responses have arrived, so that they include
     /// anything that this node acknowledged in the meantime.
     pub(super) own_vote_and_last_id: (Option<LeaderId>, Option<LogId>),
+    /// The monotonic time at the end of the round.
+    pub(super) now: Duration,
+    /// How long a member with a newer log has to become the leader.
+    pub(super) head_start: Duration,
 }
 
 impl RollbackCheck {
@@ -44,7 +51,7 @@ impl RollbackCheck {
         }
     }
 
-    pub(super) fn on_acks(&mut self, reports: &AckReports) -> Vec<Action> {
+    pub(super) fn on_acks(&mut self, reports: &AckReports) {
         let (vote, last) = reports.own_vote_and_last_id;
         if !matches!(self, Self::RolledBack(_)) {
             // Compare the votes first. If this node's vote is higher than the acknowledged one, a shorter log is not a
@@ -70,8 +77,5 @@ impl RollbackCheck {
                 *self = Self::Intact;
             }
         }
-        let is_intact = *self == Self::Intact;
-        let is_done = is_intact && (reports.all_responded || reports.has_leader);
-        [Action::AllowCampaign(is_intact)].into_iter().chain((!is_done).then_some(Action::Query(Query::Acks))).collect()
     }
 }

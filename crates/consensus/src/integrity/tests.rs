@@ -1,6 +1,7 @@
 //! Table tests of [`IntegrityState::step`]. The node under test is node 1 of three voters.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::LeaderStamp;
@@ -53,9 +54,13 @@ fn ack_reports(vote_term: u64, last_log_id: Option<LogId>) -> AckReports {
     AckReports {
         latest_ack: Some(PeerAck { leader_id: leader(5, 2), last_log_id: entry(5, 100) }),
         peers_last_log_id: entry(5, 100),
+        responders: raft_ids(&[2, 3]),
         all_responded: true,
         has_leader: false,
         own_vote_and_last_id: (Some(leader(vote_term, 2)), last_log_id),
+        now: Duration::ZERO,
+        // Leaves out the check for a newer log, which has its own tests.
+        head_start: Duration::ZERO,
     }
 }
 
@@ -124,6 +129,62 @@ fn rollback_ends_once_recovered_or_lost_on_every_node() {
         let rollback = Event::AcksReported(ack_reports(5, entry(5, 90)));
         run_steps([(rollback, ROLLED_BACK), (Event::AcksReported(reports), expected)]);
     }
+}
+
+/// Returns reports without acknowledgements, `at_s` seconds after the start. This node's log ends at index 90, and those
+/// of the members that respond end at the given indexes.
+fn log_reports(at_s: u64, last_indexes: &[(u64, u64)]) -> AckReports {
+    AckReports {
+        latest_ack: None,
+        peers_last_log_id: last_indexes.iter().filter_map(|(_, index)| entry(5, *index)).max(),
+        responders: last_indexes.iter().map(|(id, _)| RaftId(*id)).collect(),
+        all_responded: last_indexes.len() == 2,
+        now: Duration::from_secs(at_s),
+        head_start: Duration::from_secs(5),
+        ..ack_reports(5, entry(5, 90))
+    }
+}
+
+const DEFERS: &str = "no campaign, query Acks";
+
+#[test]
+fn restarted_node_supports_no_candidate_behind_a_responding_member() {
+    run_steps([
+        (Event::AcksReported(log_reports(0, &[(2, 100), (3, 95)])), DEFERS),
+        (vote_request(6, 3, entry(5, 95)), "reject"),
+        (vote_request(6, 2, entry(5, 100)), NO_ACTION),
+        (Event::AcksReported(AckReports { has_leader: true, ..log_reports(1, &[(2, 100), (3, 95)]) }), DEFERS),
+    ]);
+    run_steps([(Event::AcksReported(log_reports(0, &[(2, 90), (3, 80)])), "campaign")]);
+}
+
+#[test]
+fn newer_log_stops_counting_once_it_is_silent_or_matched_or_its_time_has_passed() {
+    let caught_up = (Some(leader(5, 2)), entry(5, 100));
+    for (reports, expected) in [
+        (log_reports(1, &[(3, 90)]), "campaign, query Acks"),
+        (AckReports { own_vote_and_last_id: caught_up, ..log_reports(1, &[(2, 100), (3, 90)]) }, "campaign"),
+        (log_reports(5, &[(2, 100), (3, 90)]), "campaign"),
+    ] {
+        run_steps([
+            (Event::AcksReported(log_reports(0, &[(2, 100), (3, 90)])), DEFERS),
+            (Event::AcksReported(reports), expected),
+            (vote_request(6, 3, entry(5, 90)), NO_ACTION),
+        ]);
+    }
+}
+
+#[test]
+fn time_of_newer_log_starts_over_once_for_each_member() {
+    run_steps([
+        (Event::AcksReported(log_reports(0, &[])), "campaign, query Acks"),
+        (Event::AcksReported(log_reports(60, &[(2, 100)])), DEFERS),
+        (Event::AcksReported(log_reports(65, &[(2, 100)])), "campaign, query Acks"),
+        (Event::AcksReported(log_reports(70, &[(2, 100), (3, 90)])), DEFERS),
+        (Event::AcksReported(log_reports(71, &[(3, 90)])), "campaign, query Acks"),
+        (Event::AcksReported(log_reports(74, &[(2, 100), (3, 90)])), DEFERS),
+        (Event::AcksReported(log_reports(75, &[(2, 100), (3, 90)])), "campaign"),
+    ]);
 }
 
 fn heartbeat(term: u64, node: u64) -> Event<'static> {

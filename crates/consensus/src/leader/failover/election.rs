@@ -81,8 +81,8 @@ pub(super) struct Challenge {
 }
 
 impl Challenge {
-    /// On the wire, a challenge is a pre-vote with this term, as 0.6.0 sends and expects it. No voter stores the
-    /// term of a pre-vote. A lower one would be rejected by a voter that once campaigned in vain.
+    /// On the wire, a challenge is a pre-vote with this term. No voter stores the term of a pre-vote. A lower one would
+    /// be rejected by a voter that once campaigned in vain.
     const TERM: Term = Term(u64::MAX);
 
     pub(super) fn new(challenger: RaftId, voter_sets: Vec<BTreeSet<RaftId>>) -> Self {

@@ -108,6 +108,12 @@ impl Limits {
         2 * self.failed
     }
 
+    /// 5 s: how long a restarted node leaves the election to a member with a newer log. This outlasts the other head
+    /// starts, which may delay that member.
+    pub(crate) fn head_start_of_newest_log(self) -> Duration {
+        self.sustained
+    }
+
     /// 1.5 s: how long a leader that a majority does not reach leaves it to the followers to replace it.
     pub(super) fn unreachable_leader(self) -> Duration {
         self.failed
