@@ -56,8 +56,11 @@ class CurrentLockTest(unittest.TestCase):
         @self.locks.lock("orders")
         async def work(started, resume):
             started.set()
-            await resume.wait()
-            tokens.append(current_lock("orders").token)
+            try:
+                await resume.wait()
+            finally:
+                await resume.wait()  # The loss cancels the first wait.
+                tokens.append(current_lock("orders").token)
 
         async def main():
             first_started, second_started, resume = asyncio.Event(), asyncio.Event(), asyncio.Event()

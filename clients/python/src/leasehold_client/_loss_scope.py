@@ -31,14 +31,14 @@ class LossScope:
         # The engine references this scope. An abandoned task must still be collected, because that releases its lock.
         self._task = weakref.ref(task)
         self._earlier_cancellations = task.cancelling()
-        self._outer = next(_open_scopes(_context_scope.get()), None)
+        self._outer = _nearest_open(_context_scope.get())
         _context_scope.set(self)
         hold.loss_detected.add_callback(self._on_loss)
 
     def close(self, error: Optional[BaseException]) -> Optional[BaseException]:
         """Ends the scope of a block that `error` has ended. Returns the LockLost to raise instead, if any."""
         self._is_open = False
-        self._outer = next(_open_scopes(self._outer), None)  # Blocks that overlap without nesting must not form an endless chain.
+        self._outer = _nearest_open(self._outer)  # Blocks that overlap without nesting must not form an endless chain.
         self._hold.loss_detected.remove_callback(self._on_loss)
         task = self._task()
         if not (self.has_cancelled and task):
@@ -97,7 +97,12 @@ def is_in_cancelled_block() -> bool:
 
 def _open_scopes(scope: Optional[LossScope]) -> Iterator[LossScope]:
     """Yields `scope` and the scopes around it, innermost first, without those that have ended."""
-    while scope:
-        if scope._is_open:
-            yield scope
+    while scope := _nearest_open(scope):
+        yield scope
         scope = scope._outer
+
+
+def _nearest_open(scope: Optional[LossScope]) -> Optional[LossScope]:
+    while scope and not scope._is_open:
+        scope = scope._outer
+    return scope
