@@ -17,6 +17,7 @@ OUTPUTS = [
     "updating the stock\n",
     "writing the report\n",
     "the leader is at 10.0.0.7:8080\n",
+    "resizing logo.png\n",
     "using GPU 0\n",
     "paying with token N\n",
     "withdrawing\n",
