@@ -21,18 +21,10 @@ type claim struct {
 	// Guarded by the hold's mutex, except that the first two do not change after OnGrant.
 	startedAt, acquiredAt, stoppedAt time.Duration
 
-	workCount          atomic.Int32 // running callbacks of Do and Elect
-	outlivesClient     atomic.Bool  // Close has stopped waiting, so the renewals end with the last callback
-	isReleasePostponed atomic.Bool  // the program has released the lock, which is held only for AtLeast
+	isReleasePostponed atomic.Bool // the program has released the lock, which is held only for AtLeast
 
 	mu      sync.Mutex
 	entries map[*Lock]context.CancelCauseFunc // the unreleased acquires of a Reentrant
-}
-
-// leaveToCallbacks reports whether a callback is running. If so, the last one to return ends the renewals.
-func (c *claim) leaveToCallbacks() bool {
-	c.outlivesClient.Store(true) // before the count is read, so that a callback that returns meanwhile sees it
-	return c.workCount.Load() > 0
 }
 
 func (c *claim) OnGrant(grant hold.Grant, now time.Duration) {

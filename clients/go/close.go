@@ -14,13 +14,13 @@ import (
 
 const stderrTimeout = 200 * time.Millisecond
 
-// Close ends all waits and watchers, cancels the contexts of all locks, and closes the connections. It also waits for releases started
-// by [Lock.ReleaseInBackground]. Waits end with [ErrClosed], and the contexts' cause is [ErrReleased].
+// Close ends all waits and watchers, and cancels the contexts of all locks. It also waits for releases started by
+// [Lock.ReleaseInBackground]. Waits end with [ErrClosed], and the contexts' cause is [ErrReleased].
 //
 // Close releases no lock itself, because any goroutine may still be working under it. It waits for the program to release each lock,
-// for as long as work has to stop after a loss (see [Lock.Context]). A callback of [Locks.Do] or [Locks.Elect] that needs longer keeps
-// its lock until it returns. Any other lock is left to expire, unless [Lock.Release] follows. In both cases, Close returns an error,
-// and prints it to stderr. For a quick handover, release your locks and return from your callbacks before you call Close.
+// for as long as work has to stop after a loss (see [Lock.Context]). If a lock remains, Close returns an error, and prints it to stderr.
+// That lock is renewed until the program releases it or the process ends, and [Lock.Err] and [Lock.Release] still report its loss.
+// [MaxHold] still applies. The connections are closed once the last lock is released or lost.
 //
 // If a release is not confirmed within 3 s, the error matches [ErrUnavailable] and the lock expires after its [TTL]. A program that has
 // released all its locks with [Lock.Release] may exit without calling Close.
@@ -29,39 +29,35 @@ func (l *Locks) Close() error {
 	if l.configErr != nil {
 		return nil
 	}
-	held, ending := l.stop()
+	held, _ := l.stop()
 	stoppedAt := time.Now()
-	var remaining []*hold.Hold
-	var errs []error
-	for _, c := range held {
-		c.hold.WaitUntilDone(context.Background(), c.hold.StopMargin()-time.Since(stoppedAt))
-		names := strings.Join(c.hold.Names, ", ")
-		var err error
-		switch {
-		case c.leaveToCallbacks():
-			err = fmt.Errorf("leasehold: the work under %s has not stopped: the lock stays held until it returns", names)
-		case c.hold.LetExpire():
-			err = fmt.Errorf("leasehold: the work under %s may not have stopped: the lock is left to expire; call Release before Close", names)
-		default:
-			ending = append(ending, c.hold)
-			continue
-		}
-		remaining, errs = append(remaining, c.hold), append(errs, err)
+	for _, h := range held {
+		h.WaitUntilDone(context.Background(), h.StopMargin()-time.Since(stoppedAt))
 	}
-	err := errors.Join(append(errs, l.disconnect(ending, remaining)...)...)
+	remaining, ending := l.stop()
+	errs := l.disconnect(ending, remaining)
+	for _, h := range remaining {
+		errs = append(errs, stillHeldError(h))
+	}
+	err := errors.Join(errs...)
 	if err != nil {
 		printToStderr(err)
 	}
 	return err
 }
 
+func stillHeldError(h *hold.Hold) error {
+	const remedy = "release it before the program exits, or the next holder waits for it to expire"
+	return fmt.Errorf("leasehold: the work under %s may not have stopped: the lock is still held; %s", strings.Join(h.Names, ", "), remedy)
+}
+
 // stop ends all waits, and cancels the contexts of all locks. It returns the locks that the program has not released, and the holds that
-// only await a response to their release.
-func (l *Locks) stop() (held []*claim, ending []*hold.Hold) {
+// only await a response to their release. It is idempotent.
+func (l *Locks) stop() (held, ending []*hold.Hold) {
 	l.markClosed()
 	for _, h := range l.holds.Close() {
 		if c, _ := h.Stop().(*claim); c != nil && !c.isReleasePostponed.Load() {
-			held = append(held, c)
+			held = append(held, h)
 		} else {
 			h.Cancel()
 			ending = append(ending, h)
@@ -71,7 +67,7 @@ func (l *Locks) stop() (held []*claim, ending []*hold.Hold) {
 }
 
 // disconnect waits for the releases of ending, and returns an error for each that is not confirmed. The connections stay open until the
-// remaining locks have been released or have expired.
+// remaining locks have been released or lost.
 func (l *Locks) disconnect(ending, remaining []*hold.Hold) (errs []error) {
 	deadline := time.Now().Add(selection.ReleaseWait)
 	for _, h := range ending {

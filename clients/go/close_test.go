@@ -2,7 +2,12 @@ package leasehold
 
 import (
 	"context"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -19,37 +24,100 @@ func TestCloseWaitsForTheProgramToRelease(t *testing.T) {
 	must(t, receive(t, "Close", closed))
 }
 
-// No method of the lock is called before Close, as with a worker that knows nothing of the lock.
-func TestCloseLeavesUnreleasedLockHeldUntilItsRelease(t *testing.T) {
-	t.Parallel()
-	fake := newTestFake(t)
-	locks, other := fake.Client(Config{}), fake.Client(Config{})
-	lock := acquire(t, locks, "orders", TTL(time.Hour))
-	wantMessage(t, locks.Close(), "left to expire")
-	wantError(t, errorOf(other.TryAcquire(testContext(t), "orders")), ErrHeld)
-	must(t, lock.Release())
-	acquire(t, other, "orders", MaxWait(0))
+// withVirtualTime runs test with two clients of a fake, on the clock of a synctest bubble. It fails if a goroutine outlives test.
+func withVirtualTime(t *testing.T, test func(t *testing.T, fake *Fake, locks, other *Locks)) {
+	synctest.Test(t, func(t *testing.T) {
+		fake, bootedAt := NewFake(), time.Now().Add(-time.Hour)
+		locks := newWithClock(Config{}, func() time.Duration { return time.Since(bootedAt) })
+		locks.transport.UseInMemory(fake.cluster)
+		other := newWithClock(Config{}, locks.now)
+		other.transport.UseInMemory(fake.cluster)
+		defer other.Close()
+		test(t, fake, locks, other)
+	})
 }
 
-func TestLockThatCloseLeavesExpires(t *testing.T) {
-	t.Parallel()
-	fake := newTestFake(t)
-	locks := fake.Client(Config{})
-	acquire(t, locks, "orders", TTL(3*time.Second))
-	wantMessage(t, locks.Close(), "left to expire")
-	waitForLock(t, fake.Client(Config{}), "orders", LockInfo.IsFree)
+// closeUnderWork closes the client, and checks that the lock "orders" is still held after ten TTLs.
+func closeUnderWork(t *testing.T, locks, other *Locks) {
+	t.Helper()
+	wantMessage(t, locks.Close(), "the work under orders may not have stopped")
+	time.Sleep(10 * defaultTTL)
+	wantEqual(t, get(t, other, "orders").IsHeld(), true)
 }
 
-func TestCallbackThatOutlastsCloseDoesNotReleaseOuterAcquire(t *testing.T) {
+// No method of the lock is called before its release, as with a worker that has no access to the lock.
+func TestLockIsRenewedAfterCloseUntilItsRelease(t *testing.T) {
+	withVirtualTime(t, func(t *testing.T, _ *Fake, locks, other *Locks) {
+		lock := acquire(t, locks, "orders")
+		closeUnderWork(t, locks, other)
+		must(t, lock.Release())
+		wantEqual(t, get(t, other, "orders").IsFree(), true)
+	})
+}
+
+func TestCallbackKeepsItsLockAfterCloseUntilItReturns(t *testing.T) {
+	type work = func(context.Context) error
+	for _, call := range []func(*Locks, context.Context, string, work, ...Option) error{(*Locks).Do, (*Locks).Elect} {
+		withVirtualTime(t, func(t *testing.T, _ *Fake, locks, other *Locks) {
+			must(t, call(locks, t.Context(), "orders", func(context.Context) error {
+				closeUnderWork(t, locks, other)
+				return nil
+			}))
+			wantEqual(t, get(t, other, "orders").IsFree(), true)
+		})
+	}
+}
+
+func TestReentrantLockIsRenewedAfterCloseUntilItsLastRelease(t *testing.T) {
+	withVirtualTime(t, func(t *testing.T, _ *Fake, locks, other *Locks) {
+		task := NewReentrant()
+		outer := acquire(t, locks, "orders", task)
+		must(t, locks.Do(t.Context(), "orders", func(context.Context) error {
+			closeUnderWork(t, locks, other)
+			return nil
+		}, task))
+		time.Sleep(10 * defaultTTL)
+		wantEqual(t, get(t, other, "orders").IsHeld(), true)
+		must(t, outer.Release())
+		wantEqual(t, get(t, other, "orders").IsFree(), true)
+	})
+}
+
+func TestLossAfterCloseIsReported(t *testing.T) {
+	withVirtualTime(t, func(t *testing.T, fake *Fake, locks, other *Locks) {
+		lock := acquire(t, locks, "orders")
+		closeUnderWork(t, locks, other)
+		wantError(t, lock.Err(), ErrReleased)
+		fake.Lose("orders")
+		time.Sleep(defaultTTL / 2)
+		wantError(t, lock.Err(), ErrLost)
+		wantError(t, lock.Release(), ErrLost)
+	})
+}
+
+func TestMaxHoldEndsRenewalsAfterClose(t *testing.T) {
+	withVirtualTime(t, func(t *testing.T, _ *Fake, locks, other *Locks) {
+		lock := acquire(t, locks, "orders", MaxHold(12*defaultTTL))
+		closeUnderWork(t, locks, other)
+		time.Sleep(3 * defaultTTL)
+		wantEqual(t, get(t, other, "orders").IsFree(), true)
+		wantMessage(t, lock.Err(), "maximum hold")
+	})
+}
+
+func TestConnectionsAreClosedAfterTheLastRelease(t *testing.T) {
 	t.Parallel()
-	fake, task := newTestFake(t), NewReentrant()
-	locks, other := fake.Client(Config{}), fake.Client(Config{})
-	outer := acquire(t, locks, "orders", TTL(time.Hour), task)
-	must(t, locks.Do(testContext(t), "orders", func(context.Context) error {
-		wantMessage(t, locks.Close(), "stays held until it returns")
-		return nil
-	}, task))
-	wantError(t, errorOf(other.TryAcquire(testContext(t), "orders")), ErrHeld)
-	must(t, outer.Release())
-	acquire(t, other, "orders", MaxWait(0))
+	var openCount atomic.Int32
+	server := httptest.NewUnstartedServer(fakeHandler(newTestFake(t)))
+	server.Config.ConnState = func(_ net.Conn, state http.ConnState) {
+		openCount.Add(map[http.ConnState]int32{http.StateNew: 1, http.StateClosed: -1}[state])
+	}
+	server.Start()
+	defer server.Close()
+	locks := New(Config{Nodes: []string{server.URL}})
+	first, last := acquire(t, locks, "orders"), acquire(t, locks, "stock")
+	wantMessage(t, locks.Close(), "may not have stopped")
+	must(t, first.Release())
+	must(t, last.Release())
+	pollUntil(t, openCount.Load, func(count int32) bool { return count == 0 })
 }

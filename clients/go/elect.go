@@ -43,15 +43,9 @@ func (l *Lock) runAndRelease(work func(context.Context) error) (err, loss error)
 	return err, loss
 }
 
-// run calls work, unless the lock has ended since it was acquired. The lock is renewed while work runs, even after Close.
+// run calls work, unless the lock has ended since it was acquired.
 func (l *Lock) run(work func(context.Context) error) (err error) {
 	c, ctx := l.claim, l.Context()
-	c.workCount.Add(1)
-	defer func() {
-		if c.workCount.Add(-1) == 0 && c.outlivesClient.Load() {
-			c.hold.LetExpire() // the caller releases the lock next, unless an outer acquire of a Reentrant still holds it
-		}
-	}()
 	exitStatus := hold.ExitFailed // in case work panics or calls runtime.Goexit
 	if !l.isReentry {
 		c.hold.BeginWork()

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"leasehold/internal/fake"
-	"leasehold/internal/hold"
 )
 
 // Fake is an in-memory cluster for unit tests. Its clients are ordinary [*Locks] that open no sockets, so the code under test needs no
@@ -57,16 +56,10 @@ func (f *Fake) Close() {
 	}
 	for _, l := range clients {
 		held, ending := l.stop()
-		var remaining []*hold.Hold
-		for _, c := range held {
-			if c.leaveToCallbacks() {
-				remaining = append(remaining, c.hold)
-			} else {
-				c.hold.Cancel() // an expiry would keep a goroutine alive beyond the test
-				ending = append(ending, c.hold)
-			}
+		for _, h := range held {
+			h.Cancel() // its renewals would keep goroutines alive beyond the test
 		}
-		l.disconnect(ending, remaining) // the in-memory cluster confirms every release
+		l.disconnect(append(ending, held...), nil) // the in-memory cluster confirms every release
 		l.reporter.flush()
 	}
 }

@@ -152,19 +152,6 @@ func (h *Hold) Abandon() {
 	h.step(h.client.now())
 }
 
-// LetExpire stops renewing the locks. They can still be released until they expire. It returns false, and does nothing, if they are
-// no longer held.
-func (h *Hold) LetExpire() bool {
-	h.mu.Lock()
-	defer h.unlock()
-	now := h.client.now()
-	if !h.checkLoss(now) && h.machine.state == Held { // a loss has already ended the renewals
-		h.machine.isLapsing = true
-	}
-	h.step(now)
-	return h.machine.state == Held
-}
-
 // WaitUntilDone blocks until the hold sends no more requests. It returns false if the timeout elapses or ctx is done first.
 func (h *Hold) WaitUntilDone(ctx context.Context, timeout time.Duration) bool {
 	if ctx.Done() != nil {
