@@ -16,31 +16,39 @@ pub trait TimeSource: Send + Sync + 'static {
 
 /// A clock that measures real time. It is cheap to clone.
 #[derive(Clone)]
-pub struct Clock(Arc<dyn TimeSource>);
+pub struct Clock {
+    source: Arc<dyn TimeSource>,
+    is_system: bool,
+}
 
 impl Clock {
     /// Returns the clock of the operating system.
     #[must_use]
     pub fn system() -> Self {
-        Self(Arc::new(SystemTimeSource))
+        Self { source: Arc::new(SystemTimeSource), is_system: true }
     }
 
     /// Returns a clock with a custom time source.
     #[must_use]
     pub fn new(source: Arc<dyn TimeSource>) -> Self {
-        Self(source)
+        Self { source, is_system: false }
     }
 
     /// Returns the clock of tokio's timers, which a test can pause.
     #[expect(clippy::disallowed_methods, reason = "this is the clock module")]
     pub(crate) fn tokio() -> Self {
-        Self(Arc::new(TokioTimeSource(tokio::time::Instant::now())))
+        Self::new(Arc::new(TokioTimeSource(tokio::time::Instant::now())))
+    }
+
+    /// Returns whether this is the clock of the operating system. Any other may depend on a runtime.
+    pub(crate) fn is_system(&self) -> bool {
+        self.is_system
     }
 
     /// Returns the current time.
     #[must_use]
     pub fn now(&self) -> Moment {
-        Moment(self.0.boottime())
+        Moment(self.source.boottime())
     }
 }
 

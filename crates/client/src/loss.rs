@@ -25,7 +25,8 @@ pub enum Loss {
         /// Why it ended, if known.
         reason: Option<LossReason>,
     },
-    /// This process closed the session or the client.
+    /// This process closed the session or the client. Closing the client only signals the work to stop: its locks stay
+    /// held until their guards are dropped, and a later loss replaces this reason.
     Closed,
 }
 

@@ -41,6 +41,11 @@ impl Spawner {
         });
     }
 
+    /// Returns whether the runtime has begun to shut down, and therefore runs no new task.
+    pub(crate) fn is_shutting_down(&self) -> bool {
+        cancels_new_tasks(&self.handle)
+    }
+
     pub(crate) fn has_tracked_tasks(&self) -> bool {
         *self.tracked_tasks.borrow() > 0
     }
@@ -65,13 +70,15 @@ impl TaskId {
 
 /// Returns whether the current thread's runtime is shutting down, and therefore drops its tasks wherever they are.
 pub(crate) fn is_shutting_down() -> bool {
-    // tokio has no query for this. Such a runtime cancels a new task at once, and nothing else can finish this one.
-    Handle::try_current().is_ok_and(|runtime| {
-        let probe = runtime.spawn(std::future::pending::<()>());
-        let is_cancelled = probe.is_finished();
-        probe.abort();
-        is_cancelled
-    })
+    Handle::try_current().is_ok_and(|runtime| cancels_new_tasks(&runtime))
+}
+
+/// tokio has no query for a shutdown. Such a runtime cancels a new task at once, and nothing else can finish this one.
+fn cancels_new_tasks(runtime: &Handle) -> bool {
+    let probe = runtime.spawn(std::future::pending::<()>());
+    let is_cancelled = probe.is_finished();
+    probe.abort();
+    is_cancelled
 }
 
 pub(crate) async fn wait_for_zero(count: &watch::Sender<usize>) {

@@ -1,10 +1,10 @@
 //! The `Client` handle, the entry point of the API.
 
 use std::fmt;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, join_all};
+use futures_util::future::join;
 use leasehold_proto::v1::Revision;
 
 use crate::actor::Actor;
@@ -128,11 +128,7 @@ impl Client {
     /// Attaches to a session that another client opened, and renews it. Dropping the last handle in this client does
     /// not close the session.
     pub async fn attach_session(&self, id: SessionId) -> Result<Session, Error> {
-        let attaching = async {
-            let core = SessionCore::attach(self.inner(), id).await?;
-            self.core.add_attached_session(&core);
-            Ok(core)
-        };
+        let attaching = SessionCore::attach(self.inner(), id);
         let core = self.inner().shutdown_gate.run_unless_closed(Box::pin(attaching)).await?;
         Ok(Session::new(self.core.clone(), core))
     }
@@ -172,7 +168,7 @@ impl Client {
 
     fn watch_from(&self, target: &WatchTarget, after: Option<Revision>) -> Watch {
         let namespace = self.options().namespace.clone();
-        Watch::new(ResumableWatch::new(self.inner().connection.clone(), namespace, target.to_wire(), after))
+        Watch::new(ResumableWatch::new(self.inner().connection().clone(), namespace, target.to_wire(), after))
     }
 
     /// Waits up to `timeout` for background releases and cancellations to be acknowledged, and returns whether they
@@ -189,58 +185,58 @@ impl Client {
 
     /// Shuts the client down gracefully. Returns whether all its locks were released within `timeout`.
     ///
-    /// Waits and watches end, and every guard is lost ([`Loss::Closed`](crate::Loss::Closed)). The client waits for the
-    /// guards to be dropped or released, for at most 3 s or half of `timeout`. Drop your own guards first to
-    /// avoid that delay. A session reports its own loss only afterward, so watch the guard.
+    /// Waits and watches end, and every guard and session reports [`Loss::Closed`](crate::Loss::Closed), which signals
+    /// the work to stop. The client waits for the guards to be dropped or released, for at most 3 s or half of
+    /// `timeout`. Drop your own guards first to avoid that delay.
     ///
-    /// The client never releases the lock of a guard that still exists, because any thread may be working under it. Its
-    /// lease is left to expire. Under another client's session, the lock is instead released when the guard is dropped.
+    /// The client then closes the sessions that it opened, except those that still have a guard. It also leaves a
+    /// session to expire if you still have its handle and have read its id, because other clients may hold locks under
+    /// it: call [`Session::close`] first. Finally, it waits for background work, and disconnects.
     ///
-    /// The client then closes the sessions that it opened, except those with such a guard. It also leaves a session to
-    /// expire if you still have its handle and have read its id, because other clients may hold locks under it: call
-    /// [`Session::close`] first. Finally, it waits for background work, and closes.
+    /// A guard that still exists keeps its lock, as after [`Client::close`], because any thread may be working under
+    /// it. To wait for its release before the process exits, call `shutdown` again when the work has ended.
     pub async fn shutdown(&self, timeout: Duration) -> bool {
         let inner = self.inner();
         let deadline = inner.clock.now().after(timeout);
+        inner.signal_stop();
         self.core.default_session.shut_down();
-        inner.watch_stop_token.cancel();
-        let stop_work = async {
-            inner.task_locks.close(&inner.clock);
-            let dropped = inner.stop_token.run_until_cancelled(inner.task_locks.wait_until_dropped());
-            with_timeout(RELEASE_WAIT.min(timeout / 2), dropped).await;
-        };
-        join(inner.shutdown_gate.close_and_drain(timeout), stop_work).await;
-        let unreleased = inner.task_locks.unreleased_leases();
-        if !unreleased.is_empty() {
-            tracing::warn!(count = unreleased.len(), "leaving locks to expire: drop their guards before the shutdown");
+        let dropped = inner.stop_token.run_until_cancelled(inner.task_locks.wait_until_dropped());
+        join(inner.shutdown_gate.drain(timeout), with_timeout(RELEASE_WAIT.min(timeout / 2), dropped)).await;
+        let count = inner.task_locks.unreleased_leases().len();
+        if count > 0 {
+            tracing::warn!(
+                count,
+                "locks are still held after the shutdown: drop their guards before the process exits"
+            );
         }
-        let has_guard = |core: &Arc<SessionCore>| unreleased.contains(&core.lease().id);
-        // Closing a session releases all its locks, so one guard keeps the whole session open.
-        let opened = self.core.take_opened_sessions();
-        let idle = opened.iter().filter_map(Weak::upgrade).filter(|core| !has_guard(core) && !core.lease().is_shared());
-        let closing = idle.map(|core| async move { core.close(inner.time_until(deadline)).await.is_ok() });
-        let closed = with_timeout(inner.time_until(deadline), join_all(closing)).await;
-        let settled = self.settle(inner.time_until(deadline)).await;
-        if self.core.take_attached_sessions().iter().filter_map(Weak::upgrade).any(|core| has_guard(&core)) {
-            inner.spawner.spawn(self.clone().close_once_dropped());
+        let are_sessions_closed = inner.close_idle_sessions(deadline).await;
+        let is_settled = self.settle(inner.time_until(deadline)).await;
+        // The earlier count decides, because a guard that was dropped since then still needs its release.
+        if count > 0 {
+            inner.disconnect_after_last_guard();
         } else {
-            self.close();
+            inner.disconnect();
         }
-        settled && closed.is_some_and(|closed| closed.iter().all(|ok| *ok)) && unreleased.is_empty()
+        is_settled && are_sessions_closed && count == 0
     }
 
-    /// Keeps the connection for the releases of guards under another client's session, whose locks would never expire.
-    async fn close_once_dropped(self) {
-        let inner = self.inner();
-        inner.stop_token.run_until_cancelled(inner.task_locks.wait_until_dropped()).await;
-        self.settle(RELEASE_WAIT).await;
-        self.close();
-    }
-
-    /// Closes the client immediately: every guard is lost, and every call ends. Unreleased locks expire with their
-    /// leases. Under a session that another client renews, they last as long as that session.
+    /// Closes the client without waiting. Waits and watches end, and every guard and session reports
+    /// [`Loss::Closed`](crate::Loss::Closed), which signals the work to stop.
+    ///
+    /// A guard that still exists is renewed until it is released or dropped, or until the process ends. A maximum hold
+    /// still applies. After the last guard, the client closes its sessions and disconnects.
+    ///
+    /// Without a guard, the client disconnects immediately, which ends every call and every pending release. Such locks
+    /// expire with their leases. Under a session that another client renews, they last as long as that session.
     pub fn close(&self) {
-        self.inner().stop_token.cancel();
+        let inner = self.inner();
+        let has_locks = inner.signal_stop();
+        if has_locks {
+            inner.disconnect_after_last_guard();
+        } else {
+            inner.disconnect();
+        }
+        self.core.default_session.shut_down();
     }
 }
 

@@ -37,6 +37,13 @@ use crate::types::{BusyInfo, Released, ValueSet};
 /// }
 /// ```
 ///
+/// # Shutdown
+///
+/// Closing the client, or the end of its runtime, signals [`Loss::Closed`], but the lock stays renewed until the guard
+/// is gone. A runtime that shuts down drops its tasks, whose work may go on in other threads. A guard that is dropped
+/// on a thread of such a runtime therefore keeps its lock until the process ends. This includes `spawn_blocking`, so
+/// end such work with [`Guard::release_in_background`].
+///
 /// # Exit status
 ///
 /// The history of the lock records a dropped guard as a failure if the lock was lost or had reached its maximum hold

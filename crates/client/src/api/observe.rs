@@ -81,7 +81,7 @@ impl LeaderWatch {
         let (inner, name) = (client.inner().clone(), name.to_owned());
         let namespace = inner.options.namespace.clone();
         let target = WatchTarget::Lock(name.clone()).to_wire();
-        let watch = ResumableWatch::new(inner.connection.clone(), namespace, target, None);
+        let watch = ResumableWatch::new(inner.connection().clone(), namespace, target, None);
         let watch = Self { watch, name, last_leader: None, needs_read: false, detects_vacancies, is_vacant: false };
         let leaders = unfold(Some((inner, watch)), |state| async {
             let (inner, mut watch) = state?;

@@ -67,7 +67,8 @@ pub(crate) async fn acquire_raw(
         return Err(Error::Options { field: "max_hold", problem });
     }
     let wait_deadline = deadline_for_wait(inner, wait);
-    match execute_acquire(inner, spec, wait, wait_deadline, None).await? {
+    let acquiring = Box::pin(execute_acquire(inner, spec, wait, wait_deadline, None));
+    match inner.shutdown_gate.run_until_closed(acquiring).await? {
         AcquireOutcome::Acquired(acquired) => Ok(Acquisition::Acquired(acquired)),
         AcquireOutcome::Busy(busy) => Ok(Acquisition::Busy(busy)),
         AcquireOutcome::TimedOut => Ok(Acquisition::TimedOut),

@@ -86,13 +86,13 @@ impl Session {
 
     /// Waits until at most `margin` is left, or the session is lost.
     pub async fn left_at_most(&self, margin: Duration) {
-        wait_until_near_expiry(margin, self.core.lease().loss_token(), || self.deadline_left()).await;
+        wait_until_near_expiry(margin, &self.core.loss_signal, || self.deadline_left()).await;
     }
 
     /// Returns a token that is cancelled when the session is lost.
     #[must_use]
     pub fn cancellation_token(&self) -> CancellationToken {
-        self.core.lease().loss_token().child_token()
+        self.core.loss_signal.child_token()
     }
 
     /// Closes the session and releases all its locks, even if other handles to it exist. Its guards are lost

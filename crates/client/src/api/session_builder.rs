@@ -58,11 +58,7 @@ impl SessionBuilder {
     /// Opens the session. If you drop the future, the session is closed in the background.
     pub async fn open(self) -> Result<Session, Error> {
         let Self { client, options } = self;
-        let opening = async {
-            let core = options.open(client.inner.clone()).await?;
-            client.add_opened_session(&core);
-            Ok(core)
-        };
+        let opening = options.open(client.inner.clone());
         let core = client.inner.shutdown_gate.run_unless_closed(Box::pin(opening)).await?;
         Ok(Session::new(client, core))
     }

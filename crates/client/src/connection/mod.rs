@@ -42,7 +42,7 @@ pub(crate) struct Connection {
     pub(crate) spawner: Spawner,
     pub(crate) endpoints: Arc<Endpoints>,
     pub(crate) stop_token: CancellationToken,
-    /// Ends all watches. Cancelled with `stop_token`, or earlier when a shutdown begins.
+    /// Ends the application's watches. Cancelled with `stop_token`, or earlier when a shutdown begins.
     pub(crate) watch_stop_token: CancellationToken,
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::watch_request::Target;
 use leasehold_proto::v1::{self, Revision, WatchEvent};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::clock::Moment;
@@ -57,6 +58,7 @@ fn sort_key(revision: Revision) -> (u64, u32) {
 #[derive(Debug)]
 pub(crate) struct ResumableWatch {
     connection: Arc<Connection>,
+    stop_token: CancellationToken,
     namespace: String,
     target: Option<Target>,
     /// All events up to and including this revision have been received.
@@ -89,6 +91,7 @@ impl ResumableWatch {
         Self {
             compacted_since: connection.clock.now(),
             subscribed_at: connection.clock.now(),
+            stop_token: connection.watch_stop_token.clone(),
             connection,
             namespace,
             target,
@@ -105,6 +108,11 @@ impl ResumableWatch {
         }
     }
 
+    /// Makes the watch outlast the start of a shutdown, for a session whose guards may still be in use.
+    pub(crate) fn until_disconnected(self) -> Self {
+        Self { stop_token: self.connection.stop_token.clone(), ..self }
+    }
+
     /// Returns the next item. An error is final: the client was closed, or the watch was rejected. This method is
     /// cancel safe.
     pub(crate) async fn next(&mut self) -> Result<WatchItem, Error> {
@@ -112,7 +120,7 @@ impl ResumableWatch {
             if let Some(item) = self.buffer.pop_front() {
                 return Ok(item);
             }
-            let stop = self.connection.watch_stop_token.clone();
+            let stop = self.stop_token.clone();
             tokio::select! {
                 biased;
                 () = stop.cancelled() => return Err(Error::Closed),

@@ -218,12 +218,9 @@ impl GuardCore {
         }
     }
 
-    /// `Loss::Closed` only requests a stop, and is no failure. It is recorded for the grants, and hides any later loss
-    /// of their lease, such as a maximum hold that passes during a shutdown. The lease is therefore read, too.
+    /// `Loss::Closed` only requests a stop, and is no failure.
     fn has_failed_to_hold(&self) -> bool {
-        let (clock, lease) = (&self.inner.clock, &self.grants.lease);
-        let is_real = |loss: Option<Loss>| loss.is_some_and(|loss| loss != Loss::Closed);
-        is_real(self.grants.loss(clock)) || (!lease.is_held(clock) && is_real(lease.loss()))
+        self.loss().is_some_and(|loss| loss != Loss::Closed)
     }
 
     fn spawn_release(&mut self, is_background: bool, default_exit_status: fn(&Self) -> Option<i32>) {
@@ -246,26 +243,29 @@ impl GuardCore {
         });
     }
 
-    /// Signals the loss, and frees the locks only after their TTL.
+    /// Signals the work to stop, and keeps the locks until their lease is lost or the process ends.
     ///
     /// A runtime that shuts down drops a task in the middle of its scope, for example while it awaits `spawn_blocking`.
-    /// That thread goes on, so the drop is no release. If the client runs on the same runtime, the task below never
-    /// starts, and the lease expires. On another runtime, the client keeps renewing a session for its other locks, so
-    /// the task ends this grant when an expiry would. Until then, the lock counts as unreleased for a shutdown.
-    fn let_expire(&mut self) {
-        self.grants.mark_closed(&self.inner.clock);
+    /// That thread goes on, so the drop is no release. A task of the client takes over a copy of the guard, which keeps
+    /// its lease renewed, its session open and the client connected. If the client's runtime later drops that task,
+    /// this method runs again.
+    fn keep_locks(&mut self) {
+        self.grants.signal_stop();
         drop(self.end_report());
-        self.stop_tracking();
-        let (inner, grants, namespace) = (self.inner.clone(), self.grants.clone(), std::mem::take(&mut self.namespace));
-        let (parent_lease, lease_handle) = (self.parent_lease(), self.parent_lease.clone());
-        self.inner.spawner.spawn(async move {
-            // Dropping the last reference to a session closes it.
-            let _lease_handle = lease_handle;
-            if with_timeout(grants.lease.ttl(), inner.stop_token.cancelled()).await.is_none() {
-                let unreleased = grants.releasable_grants();
-                inner.release_with_retries(&namespace, &unreleased, Some(EXIT_STATUS_LOST), &parent_lease).await;
-            }
-            inner.task_locks.remove(&grants);
+        let inner = &self.inner;
+        let mut kept = Self::new(inner.clone(), self.namespace.clone(), self.grants.clone(), self.parent_lease.clone());
+        let is_client_running = !inner.spawner.is_shutting_down() || inner.outlive_runtime();
+        if !is_client_running || !self.grants.lease.is_held(&inner.clock) {
+            return kept.detach();
+        }
+        tracing::warn!(
+            grants = ?self.grants.grants,
+            "a runtime is shutting down, so dropping a guard does not release its locks, and they stay held until this \
+             process ends: release the guard explicitly, or drop it before the runtime"
+        );
+        inner.spawner.spawn(async move {
+            kept.grants.lease.loss_token().cancelled().await;
+            kept.detach();
         });
     }
 }
@@ -273,7 +273,7 @@ impl GuardCore {
 impl Drop for GuardCore {
     fn drop(&mut self) {
         if !self.skip_release && is_shutting_down() {
-            return self.let_expire();
+            return self.keep_locks();
         }
         // In this order, because a shutdown waits for the guards first, and then for the tracked tasks.
         self.spawn_release(false, Self::exit_status_on_drop);

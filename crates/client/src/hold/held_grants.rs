@@ -1,6 +1,7 @@
 //! The grants of one acquire: one or more locks, which can be lost together or individually.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,9 @@ pub(crate) struct HeldGrants {
     pub(crate) task: TaskId,
     /// Grants that were lost while the lease was still alive, in the order in which the losses were detected.
     losses: Mutex<Vec<(Token, Loss)>>,
-    /// Cancelled when any of the grants, or the lease, is lost.
+    /// Set by `signal_stop`. It is kept apart from `losses`, so that it does not hide a later loss.
+    is_stopped: AtomicBool,
+    /// Cancelled when any of the grants, or the lease, is lost, and by `signal_stop`.
     loss_token: CancellationToken,
 }
 
@@ -31,7 +34,8 @@ impl HeldGrants {
     pub(crate) fn new(lease: Arc<HeldLease>, grants: Vec<GrantInfo>) -> Self {
         assert!(!grants.is_empty(), "no grants given");
         let loss_token = lease.loss_token().child_token();
-        Self { lease, grants, slots: Slots::default(), task: TaskId::current(), losses: Mutex::default(), loss_token }
+        let (losses, is_stopped) = (Mutex::default(), AtomicBool::new(false));
+        Self { lease, grants, slots: Slots::default(), task: TaskId::current(), losses, is_stopped, loss_token }
     }
 
     pub(crate) fn with_slots(self, slots: Slots) -> Self {
@@ -59,22 +63,31 @@ impl HeldGrants {
 
     /// Returns whether all grants are still held. Reads the clock.
     pub(crate) fn is_held(&self, clock: &Clock) -> bool {
-        self.lease.is_held(clock) && self.losses.lock().is_empty()
+        self.common_loss(clock).is_none() && self.losses.lock().is_empty()
     }
 
     /// Returns the reason for the first loss, if any.
     pub(crate) fn loss(&self, clock: &Clock) -> Option<Loss> {
         let first = self.losses.lock().first().map(|(_, loss)| loss.clone());
-        first.or_else(|| if self.lease.is_held(clock) { None } else { self.lease.loss() })
+        first.or_else(|| self.common_loss(clock))
+    }
+
+    /// Returns the loss that applies to all grants: that of their lease, or else the signal to stop.
+    fn common_loss(&self, clock: &Clock) -> Option<Loss> {
+        if self.lease.is_held(clock) {
+            self.is_stopped.load(Ordering::Acquire).then_some(Loss::Closed)
+        } else {
+            self.lease.loss()
+        }
     }
 
     /// Returns the locks that were lost, in the order of the grants.
     pub(crate) fn lost_locks(&self, clock: &Clock) -> Vec<(String, Loss)> {
-        let lease_loss = if self.lease.is_held(clock) { None } else { self.lease.loss() };
+        let common_loss = self.common_loss(clock);
         let losses = self.losses.lock();
         let loss_of = |token: Token| losses.iter().find(|(lost, _)| *lost == token).map(|(_, loss)| loss.clone());
         let lost = |grant: &GrantInfo| {
-            let loss = loss_of(grant.token).or_else(|| lease_loss.clone())?;
+            let loss = loss_of(grant.token).or_else(|| common_loss.clone())?;
             Some((grant.name.clone(), loss))
         };
         self.grants.iter().filter_map(lost).collect()
@@ -90,11 +103,10 @@ impl HeldGrants {
         self.loss_token.cancel();
     }
 
-    /// Signals the work to stop, although the locks are still held. A lease that is already lost keeps that reason.
-    pub(crate) fn mark_closed(&self, clock: &Clock) {
-        if self.lease.is_held(clock) {
-            self.tokens().for_each(|token| self.mark_lost(token, Loss::Closed));
-        }
+    /// Signals the work to stop, with `Loss::Closed`. The locks are still held and renewed.
+    pub(crate) fn signal_stop(&self) {
+        self.is_stopped.store(true, Ordering::Release);
+        self.loss_token.cancel();
     }
 
     /// Returns the grants that may still need to be released. Excludes those that the cluster has reported as ended,

@@ -1,7 +1,7 @@
 //! State shared by all handles of one client: the connection, and the leases that are renewed over it.
 
 use std::ops::Deref;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use leasehold_proto::v1::answer::Answer;
@@ -17,6 +17,7 @@ use crate::error::Error;
 use crate::hold::held_lease::{HeldLease, ParentLease};
 use crate::hold::pending_releases::{PendingReleases, wait_for_releases};
 use crate::hold::renewer::{Renewer, renew_request};
+use crate::hold::session::SessionList;
 use crate::hold::shutdown_gate::ShutdownGate;
 use crate::hold::task_locks::TaskLocks;
 use crate::ids::{LeaseId, Token};
@@ -35,10 +36,13 @@ pub(crate) const CLEANUP_TOTAL_TIMEOUT: Duration = Duration::from_secs(24 * 3_60
 /// The connection, and the client state that is layered on it.
 #[derive(Debug)]
 pub(crate) struct ClientInner {
-    pub(crate) connection: Arc<Connection>,
+    connection: Arc<Connection>,
+    /// Replaces `connection` once its runtime has ended: see `outlive_runtime`. `None` if the client has ended with it.
+    pub(super) replacement: OnceLock<Option<Arc<Connection>>>,
     pub(crate) request_ids: RequestIdAllocator,
     pub(crate) renewer: Arc<Renewer>,
     pub(crate) pending_releases: PendingReleases,
+    pub(crate) sessions: SessionList,
     pub(crate) shutdown_gate: ShutdownGate,
     pub(crate) task_locks: TaskLocks,
     hook: RwLock<Option<Arc<Hook>>>,
@@ -49,7 +53,7 @@ impl Deref for ClientInner {
     type Target = Connection;
 
     fn deref(&self) -> &Connection {
-        &self.connection
+        self.connection()
     }
 }
 
@@ -65,17 +69,23 @@ pub(crate) enum RenewalOutcome {
 
 impl ClientInner {
     pub(crate) fn new(connection: Arc<Connection>) -> Arc<Self> {
-        let Connection { options, spawner, endpoints, stop_token, .. } = &*connection;
-        let renewer = Renewer::start(options, endpoints.clone(), spawner, stop_token);
-        Arc::new(Self {
+        let inner = Arc::new(Self {
+            renewer: Renewer::new(&connection.options),
             connection,
+            replacement: OnceLock::new(),
             request_ids: RequestIdAllocator::new(),
-            renewer,
             pending_releases: PendingReleases::default(),
+            sessions: SessionList::default(),
             shutdown_gate: ShutdownGate::default(),
             task_locks: TaskLocks::default(),
             hook: RwLock::default(),
-        })
+        });
+        inner.start_renewals();
+        inner
+    }
+
+    pub(crate) fn connection(&self) -> &Arc<Connection> {
+        self.replacement.get().and_then(Option::as_ref).unwrap_or(&self.connection)
     }
 
     pub(crate) fn hook(&self) -> Option<Arc<Hook>> {

@@ -43,7 +43,6 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(crate) struct Renewer {
     clock: Clock,
-    endpoints: Arc<Endpoints>,
     options: ClientOptions,
     table: Mutex<LeaseTable>,
     table_changed: Notify,
@@ -82,18 +81,9 @@ impl LeaseTable {
 }
 
 impl Renewer {
-    /// Spawns the renewer task. When `stop` is cancelled or the runtime shuts down, every lease is marked as lost.
-    pub(crate) fn start(
-        options: &ClientOptions,
-        endpoints: Arc<Endpoints>,
-        spawner: &Spawner,
-        stop: &CancellationToken,
-    ) -> Arc<Self> {
+    pub(crate) fn new(options: &ClientOptions) -> Arc<Self> {
         let (clock, options) = (options.clock.clone(), options.clone());
-        let renewer =
-            Arc::new(Self { clock, endpoints, options, table: Mutex::default(), table_changed: Notify::new() });
-        spawner.spawn(run_renewer(RunningRenewer(renewer.clone()), spawner.clone(), stop.clone()));
-        renewer
+        Arc::new(Self { clock, options, table: Mutex::default(), table_changed: Notify::new() })
     }
 
     /// Starts renewing `lease`. Returns the key to pass to [`Renewer::unregister`].
@@ -147,10 +137,10 @@ impl Renewer {
     }
 
     /// Sends one batch of renewals and handles the response.
-    async fn renew(&self, batch: Vec<(u64, Arc<HeldLease>)>) {
+    async fn renew(&self, endpoints: &Endpoints, batch: Vec<(u64, Arc<HeldLease>)>) {
         let shortest = batch.iter().map(|(_, lease)| lease.ttl()).min().unwrap_or_default();
         let longest = batch.iter().map(|(_, lease)| lease.ttl()).max().unwrap_or_default();
-        let Some(stream) = self.endpoints.pick_stream() else { return self.schedule_retry(&batch) };
+        let Some(stream) = endpoints.pick_stream() else { return self.schedule_retry(&batch) };
         // Always send the TTL. Another client may have renewed the lease with a different one, but this client's
         // renewal schedule is based on its own.
         let leases = batch.iter().map(|(_, held)| renew_request(&held.id, ceil_millis(held.ttl()))).collect();
@@ -162,7 +152,7 @@ impl Renewer {
         if answer.is_none() {
             // The renewals are already scheduled to be resent to another node. A late response to this attempt is
             // still valid.
-            self.endpoints.record_timeout(&stream, sent);
+            endpoints.record_timeout(&stream, sent);
             answer = with_timeout(longest, call).await;
         }
         let Some(answer) = answer else { return };
@@ -171,7 +161,7 @@ impl Renewer {
                 self.handle_renew_response(&batch, sent, &renewed.leases);
             }
             Ok(Answer::Error(error)) => {
-                self.endpoints.record_error(&stream, Verdict::of_renewal(&error), sent);
+                endpoints.record_error(&stream, Verdict::of_renewal(&error), sent);
                 if is_access_denied(&error) {
                     // Keep the renewals scheduled, in case access is restored before the leases expire.
                     let error = error.message;
@@ -183,7 +173,7 @@ impl Renewer {
             }
             Ok(other) => {
                 tracing::debug!(answer = ?other, "unexpected response to renewals");
-                self.endpoints.record_error(&stream, Verdict::Failed, sent);
+                endpoints.record_error(&stream, Verdict::Failed, sent);
                 self.schedule_retry(&batch);
             }
             Err(_) => self.schedule_retry(&batch),
@@ -219,7 +209,8 @@ impl Renewer {
         self.table_changed.notify_one();
     }
 
-    fn close(&self) {
+    /// Marks all current and future leases as lost. Call it once no task renews them.
+    pub(crate) fn close(&self) {
         let mut table = self.table.lock();
         table.is_closed = true;
         for entry in table.entries.values() {
@@ -230,18 +221,13 @@ impl Renewer {
     }
 }
 
-/// Marks every lease as lost when the renewer task ends. A runtime that shuts down drops the task, but its blocking
-/// threads go on. Nothing else would signal them that their locks are about to expire.
-struct RunningRenewer(Arc<Renewer>);
-
-impl Drop for RunningRenewer {
-    fn drop(&mut self) {
-        self.0.close();
-    }
-}
-
-async fn run_renewer(owner: RunningRenewer, spawner: Spawner, stop: CancellationToken) {
-    let renewer = &owner.0;
+/// Renews the leases through `endpoints` until `stop` is cancelled.
+pub(crate) async fn run_renewer(
+    renewer: &Arc<Renewer>,
+    endpoints: Arc<Endpoints>,
+    spawner: Spawner,
+    stop: CancellationToken,
+) {
     loop {
         let wakeup = async {
             match renewer.time_until_next_wakeup() {
@@ -256,8 +242,8 @@ async fn run_renewer(owner: RunningRenewer, spawner: Spawner, stop: Cancellation
         }
         let due = renewer.take_due_leases();
         for batch in due.chunks(RENEWALS_PER_MESSAGE) {
-            let (renewer, batch) = (renewer.clone(), batch.to_vec());
-            spawner.spawn(async move { renewer.renew(batch).await });
+            let (renewer, endpoints, batch) = (renewer.clone(), endpoints.clone(), batch.to_vec());
+            spawner.spawn(async move { renewer.renew(&endpoints, batch).await });
         }
     }
 }

@@ -22,12 +22,18 @@ impl ShutdownGate {
     /// register any lease or session that it obtains, so that shutdown can release it.
     pub(crate) async fn run_unless_closed<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         let _in_flight = self.enter();
-        let result = tokio::select! {
-            biased;
-            () = self.close_token.cancelled() => return Err(Error::Closed),
-            result = work => result,
-        };
+        let result = self.run_until_closed(work).await;
         if self.close_token.is_cancelled() { Err(Error::Closed) } else { result }
+    }
+
+    /// Like `run_unless_closed`, but never discards the result of `work`, which therefore need not release itself.
+    pub(crate) async fn run_until_closed<T>(&self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        let _in_flight = self.enter();
+        tokio::select! {
+            biased;
+            () = self.close_token.cancelled() => Err(Error::Closed),
+            result = work => result,
+        }
     }
 
     /// Makes a shutdown wait until the result is dropped. The caller must stop once the gate is closed.
@@ -43,9 +49,12 @@ impl ShutdownGate {
         self.close_token.cancelled().await;
     }
 
-    /// Begins the shutdown. When this returns, everything acquired earlier is either registered or being released.
-    pub(crate) async fn close_and_drain(&self, timeout: Duration) {
+    pub(crate) fn close(&self) {
         self.close_token.cancel();
+    }
+
+    /// Requires `close`. When this returns, everything acquired earlier is either registered or being released.
+    pub(crate) async fn drain(&self, timeout: Duration) {
         with_timeout(DRAIN_TIMEOUT.min(timeout), wait_for_zero(&self.calls_in_flight)).await;
     }
 }

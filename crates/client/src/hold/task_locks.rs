@@ -13,11 +13,10 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::clock::{Clock, Moment};
+use crate::clock::Moment;
 use crate::hold::held_grants::HeldGrants;
 use crate::hold::inner::ClientInner;
 use crate::ids::{LeaseId, Token};
-use crate::loss::Loss;
 use crate::mode::{LockMode, LockSpec};
 use crate::runtime::{TaskId, with_timeout};
 
@@ -34,7 +33,7 @@ type TaskLockKey = (u64, u64, Token);
 #[derive(Debug, Default)]
 pub(crate) struct TaskLocks {
     locks: Mutex<BTreeMap<TaskLockKey, (LockMode, Arc<HeldGrants>)>>,
-    /// Set before `close` takes the mutex, so `close` or `insert` marks each lock as lost.
+    /// Set before `close` takes the mutex, so `close` or `insert` signals each guard.
     is_closed: AtomicBool,
     /// Notified when a guard is dropped after `close`.
     removed: Notify,
@@ -47,7 +46,7 @@ impl TaskLocks {
             let key = (hash(&grant.name), hash(grants.task), grant.token);
             self.locks.lock().insert(key, (grant.mode, grants.clone()));
             if self.is_closed.load(Ordering::Acquire) {
-                grants.mark_lost(grant.token, Loss::Closed);
+                grants.signal_stop();
             }
         }
     }
@@ -62,10 +61,13 @@ impl TaskLocks {
         }
     }
 
-    /// Marks all current and future guards as lost. Their leases are still renewed, so the locks stay held.
-    pub(crate) fn close(&self, clock: &Clock) {
+    /// Signals all current and future guards to stop. Their leases are still renewed, so the locks stay held.
+    /// Returns whether a guard has a lock that may still be held.
+    pub(crate) fn close(&self) -> bool {
         self.is_closed.store(true, Ordering::Release);
-        self.locks.lock().values().for_each(|(_, grants)| grants.mark_closed(clock));
+        let locks = self.locks.lock();
+        locks.values().for_each(|(_, grants)| grants.signal_stop());
+        locks.values().any(|(_, grants)| !grants.releasable_grants().is_empty())
     }
 
     /// Waits until no guard has a lock that may still be held. Requires `close`.

@@ -130,14 +130,6 @@ async fn release_continues_after_future_is_dropped() {
 }
 
 #[tokio::test]
-async fn closing_client_marks_guard_lost() {
-    let (_cluster, client, guard) = setup_guard(1, Duration::from_secs(30)).await;
-    client.close();
-    assert_eq!(guard.lost().await, Loss::Closed);
-    assert!(matches!(guard.release().await, Err(Error::Closed)));
-}
-
-#[tokio::test]
 async fn guard_is_still_renewed_after_client_is_dropped() {
     let (mut cluster, client, guard) = setup_guard(1, Duration::from_secs(2)).await;
     drop(client);

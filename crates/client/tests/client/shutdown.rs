@@ -4,13 +4,19 @@ use std::future::pending;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use leasehold_client::{Error, Fake, LockInfoExt, Loss, LossReason, Wait};
+use leasehold_client::{Client, ClientOptions, Error, Fake, Guard, LockInfoExt, Loss, LossReason, Wait};
 use leasehold_proto::v1::operation::Operation;
 use tokio::runtime::Builder;
+use tokio::task::spawn_blocking;
+use tokio::time::{sleep, timeout};
 
 use crate::support::FakeCluster;
 
 const SECOND: Duration = Duration::from_secs(1);
+/// Ten times the default TTL.
+const TEN_TTLS: Duration = Duration::from_secs(300);
+/// For tests in real time, which wait a third of it for a renewal.
+const SHORT_TTL: Duration = Duration::from_secs(3);
 
 #[tokio::test]
 async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
@@ -62,10 +68,8 @@ async fn shutdown_marks_guards_lost_then_closes_all_sessions() {
 #[tokio::test(start_paused = true)]
 async fn shutdown_releases_lock_only_after_its_guard_is_dropped() {
     let ms = Duration::from_millis;
-    // The TTL is shorter than the grace period, so the lock must also be renewed. It expires a TTL after the last
-    // renewal, which is up to a third of the TTL before the end of that period.
-    let cases = [(20_000, 1_000, 1_000, 0), (20_000, 60_000, 3_400, 200), (4_000, 60_000, 2_400, 200)];
-    for (timeout, work, held_for, tolerance) in cases {
+    // The TTL is shorter than the work, so the lock must be renewed during the grace period, and after it.
+    for (timeout, work) in [(20_000, 1_000), (20_000, 60_000), (1_000, 60_000)] {
         let fake = Fake::new();
         let (client, other) = (fake.client("a"), fake.client("b"));
         let guard = client.lock("x").own_lease().ttl(ms(600)).acquire().await.unwrap();
@@ -74,7 +78,7 @@ async fn shutdown_releases_lock_only_after_its_guard_is_dropped() {
             tokio::time::sleep(ms(work)).await;
         });
         let closing = tokio::spawn(async move { client.shutdown(ms(timeout)).await });
-        for (pause, is_held) in [(held_for - 50, true), (100 + tolerance, false)] {
+        for (pause, is_held) in [(work - 50, true), (100, false)] {
             tokio::time::sleep(ms(pause)).await;
             assert_eq!(other.get("x").await.unwrap().is_held(), is_held, "{timeout} {work}");
         }
@@ -82,22 +86,105 @@ async fn shutdown_releases_lock_only_after_its_guard_is_dropped() {
     }
 }
 
-/// The guard never leaves the task that shuts down, as with a worker that knows nothing of the lock.
+/// Closes the client in one of the two ways, while a guard remains.
+async fn close_under_work(client: &Client, is_graceful: bool) {
+    if is_graceful {
+        assert!(!client.shutdown(20 * SECOND).await);
+    } else {
+        client.close();
+    }
+}
+
+async fn acquire(client: &Client, name: &str, has_own_lease: bool) -> Guard {
+    let lock = client.lock(name);
+    if has_own_lease { lock.own_lease().acquire().await } else { lock.acquire().await }.unwrap()
+}
+
+/// The guard never leaves the task that closes the client, as with a worker that has no access to the lock.
 #[tokio::test(start_paused = true)]
-async fn shutdown_leaves_lock_of_remaining_guard_to_expire() {
-    for has_own_lease in [false, true] {
+async fn remaining_guard_is_renewed_until_it_is_dropped() {
+    for (has_own_lease, is_graceful) in [(false, false), (false, true), (true, false), (true, true)] {
         let fake = Fake::new();
         let (client, other) = (fake.client("a"), fake.client("b"));
-        let lock = client.lock("kept");
-        let kept = if has_own_lease { lock.own_lease().acquire().await } else { lock.acquire().await }.unwrap();
-        let stopping = client.lock("dropped").acquire().await.unwrap();
-        let work = async move { stopping.lost().await };
-        assert_eq!(tokio::join!(client.shutdown(20 * SECOND), work), (false, Loss::Closed));
-        assert_eq!(kept.loss(), Some(Loss::Closed));
-        assert!(other.get("dropped").await.unwrap().is_free());
-        assert!(other.get("kept").await.unwrap().is_held());
-        assert!(other.lock("kept").acquire_timeout(60 * SECOND).await.unwrap().is_some(), "the lock should expire");
+        let (first, last) = (acquire(&client, "x", has_own_lease).await, acquire(&client, "y", has_own_lease).await);
+        close_under_work(&client, is_graceful).await;
+        assert_eq!((last.lost().await, last.is_held()), (Loss::Closed, false));
+        assert!(matches!(client.lock("z").acquire().await, Err(Error::Closed)));
+        sleep(TEN_TTLS).await;
+        assert!(first.release().await.unwrap().released, "{has_own_lease} {is_graceful}");
+        sleep(TEN_TTLS).await;
+        assert!(other.get("y").await.unwrap().is_held(), "{has_own_lease} {is_graceful}");
+        drop(last);
+        sleep(SECOND).await;
+        assert!(other.get("y").await.unwrap().is_free(), "{has_own_lease} {is_graceful}");
+        assert_eq!(client.get("y").await, Err(Error::Closed), "the client should have disconnected");
     }
+}
+
+/// Work that watches only its session would otherwise never stop, and so never drop its guard.
+#[tokio::test(start_paused = true)]
+async fn session_signals_the_stop_and_is_closed_after_its_last_guard() {
+    for is_graceful in [false, true] {
+        let fake = Fake::new();
+        let (client, other) = (fake.client("a"), fake.client("b"));
+        let session = client.session().open().await.unwrap();
+        let (guard, stop) = (session.lock("x").acquire().await.unwrap(), session.cancellation_token());
+        let id = other.get("x").await.unwrap().holders[0].lease.parse().unwrap();
+        close_under_work(&client, is_graceful).await;
+        assert!(stop.is_cancelled() && !session.is_alive());
+        assert_eq!(session.lost().await, Loss::Closed);
+        sleep(TEN_TTLS).await;
+        assert!(other.get_session(id).await.unwrap().session.is_some());
+        drop(guard);
+        sleep(SECOND).await;
+        assert_eq!(other.get_session(id).await.unwrap().reason(), LossReason::LeaseClosed);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn loss_after_shutdown_is_reported() {
+    for has_own_lease in [false, true] {
+        let fake = Fake::new();
+        let client = fake.client("a");
+        let guard = acquire(&client, "x", has_own_lease).await;
+        assert!(!client.shutdown(20 * SECOND).await);
+        fake.client("b").force_release("x", guard.token(), "test").await.unwrap();
+        sleep(TEN_TTLS).await;
+        let loss = guard.loss();
+        assert!(matches!(loss, Some(Loss::Ended { reason: Some(LossReason::Forced), .. })), "{loss:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn maximum_hold_ends_renewals_after_close() {
+    let fake = Fake::new();
+    let (client, other) = (fake.client("a"), fake.client("b"));
+    let guard = client.lock("x").own_lease().max_hold(2 * TEN_TTLS).acquire().await.unwrap();
+    client.close();
+    assert!(other.lock("x").acquire_timeout(TEN_TTLS).await.unwrap().is_none());
+    assert!(other.lock("x").acquire_timeout(2 * TEN_TTLS).await.unwrap().is_some(), "the lock should expire");
+    assert!(guard.loss().unwrap().is_max_hold());
+}
+
+#[tokio::test(start_paused = true)]
+async fn second_shutdown_waits_for_the_late_release() {
+    let fake = Fake::new();
+    let client = fake.client("a");
+    let guard = acquire(&client, "x", false).await;
+    assert!(!client.shutdown(20 * SECOND).await);
+    drop(guard);
+    assert!(client.shutdown(20 * SECOND).await);
+    assert!(fake.client("b").get("x").await.unwrap().is_free());
+}
+
+/// The connection stays open for the guard, so it no longer ends this wait.
+#[tokio::test(start_paused = true)]
+async fn close_ends_raw_wait_while_a_guard_remains() {
+    let client = Fake::new().client("a");
+    let _guard = acquire(&client, "x", false).await;
+    let waiting = timeout(TEN_TTLS, client.raw(["x"]).run(Wait::Forever));
+    let (result, ()) = tokio::join!(waiting, sleep(SECOND).map(|()| client.close()));
+    assert!(matches!(result, Ok(Err(Error::Closed))), "{result:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -131,22 +218,66 @@ fn runtime_shutdown_signals_the_loss_to_blocking_work() {
     }
 }
 
+/// As when `main` returns, and its runtime waits for a blocking thread. The nodes run on the runtime of the test.
+#[tokio::test]
+async fn locks_are_renewed_after_the_runtime_of_the_client_has_ended() {
+    for has_own_lease in [false, true] {
+        for is_guard_in_task in [false, true] {
+            let mut cluster = FakeCluster::start(1).await;
+            let options = ClientOptions { session_ttl: SHORT_TTL, ..cluster.options() };
+            let program = spawn_blocking(move || {
+                let runtime = Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+                let guard = runtime.block_on(async {
+                    let lock = Client::connect(options).await.unwrap().lock("x");
+                    if has_own_lease { lock.own_lease().ttl(SHORT_TTL).acquire().await } else { lock.acquire().await }
+                });
+                let (stop, mut guard) = (guard.as_ref().unwrap().cancellation_token(), guard.ok());
+                let moved = guard.take_if(|_| is_guard_in_task);
+                runtime.spawn(pending().map(|()| drop(moved)));
+                (stop, guard)
+            });
+            let ttl_ms = SHORT_TTL.as_millis().try_into().unwrap();
+            cluster.next_acquire().await.1.reply_granted(1, ttl_ms, false).await;
+            let (stop, guard) = program.await.unwrap();
+            assert!(stop.is_cancelled());
+            cluster.next_renew().await.1.reply_renewed(ttl_ms).await;
+            if let Some(guard) = guard {
+                let confirm =
+                    async { cluster.next_release().await.1.reply_released(true, LossReason::Unspecified).await };
+                assert!(tokio::join!(guard.release(), confirm).0.unwrap().released);
+            }
+        }
+    }
+}
+
+/// The dropped task may have been waiting for a thread that still works under the lock.
 #[tokio::test(start_paused = true)]
-async fn guard_dropped_by_shutdown_of_another_runtime_expires() {
+async fn guard_dropped_by_shutdown_of_another_runtime_keeps_its_lock() {
     for has_own_lease in [false, true] {
         let fake = Fake::new();
         let (client, other) = (fake.client("a"), fake.client("b"));
-        let lock = client.lock("x");
-        let guard = if has_own_lease { lock.own_lease().acquire().await } else { lock.acquire().await }.unwrap();
+        let guard = acquire(&client, "x", has_own_lease).await;
         let (lost, neighbor) = (guard.cancellation_token(), client.lock("y").acquire().await.unwrap());
         let runtime = Builder::new_current_thread().build().unwrap();
         runtime.spawn(pending().map(|()| drop(guard)));
         std::thread::spawn(move || drop(runtime)).join().unwrap();
-        assert!(other.lock("x").acquire_timeout(5 * SECOND).await.unwrap().is_none(), "{has_own_lease}");
-        assert!(lost.is_cancelled());
-        assert!(other.lock("x").acquire_timeout(60 * SECOND).await.unwrap().is_some(), "the lock should expire");
-        assert!(neighbor.is_held());
+        assert!(lost.is_cancelled() && neighbor.is_held());
+        drop((client, neighbor));
+        assert!(other.lock("x").acquire_timeout(TEN_TTLS).await.unwrap().is_none(), "{has_own_lease}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn maximum_hold_limits_guard_dropped_by_shutdown_of_another_runtime() {
+    let fake = Fake::new();
+    let (client, other) = (fake.client("a"), fake.client("b"));
+    let guard = client.lock("x").own_lease().max_hold(TEN_TTLS).acquire().await.unwrap();
+    let runtime = Builder::new_current_thread().build().unwrap();
+    runtime.spawn(pending().map(|()| drop(guard)));
+    std::thread::spawn(move || drop(runtime)).join().unwrap();
+    assert!(other.lock("x").acquire_timeout(TEN_TTLS).await.unwrap().is_none());
+    assert!(other.lock("x").acquire_timeout(TEN_TTLS).await.unwrap().is_some(), "the lock should expire");
+    assert!(client.shutdown(20 * SECOND).await);
 }
 
 /// Otherwise a restarted service would have to wait for the session to expire.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use leasehold_client::{
-    Client, ClientOptions, Error, Guard, Leader, LockSpec, Loss, LossReason, Token, TryAcquire, UpgradeFailure, Wait,
-    WatchItem, WatchTarget,
+    Acquisition, Client, ClientOptions, Error, Guard, Leader, LockSpec, Loss, LossReason, Token, TryAcquire,
+    UpgradeFailure, Wait, WatchItem, WatchTarget,
 };
 use leasehold_system_tests::{acquire_cluster_permit, test_seed};
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually};
@@ -298,11 +298,15 @@ async fn shutdown_releases_locks_and_crash_lets_them_expire() -> Result<()> {
 
     let options = ClientOptions { session_ttl: Duration::from_millis(800), ..ClientOptions::new(cluster.endpoints()) };
     let crashed = Client::connect(options).await?;
-    let guard = crashed.lock("a").acquire().await?;
-    let token: Token = guard.token();
+    // A closed client renews its guards, so only a lock without one behaves as after a crash.
+    let session = crashed.default_session().await?;
+    let Acquisition::Acquired(held) = crashed.raw(["a"]).session(session.id()).run(Wait::Try).await? else {
+        bail!("the lock is not free");
+    };
+    let token: Token = held.token;
     crashed.close();
     let next = with_timeout("it runs out", other.lock("a").acquire()).await??;
-    ensure!(next.token() > token && !guard.is_held(), "{next:?}");
+    ensure!(next.token() > token && !session.is_alive(), "{next:?}");
     ensure!(other.get("a").await?.last_lost() == LossReason::Expired, "should have expired");
     Ok(())
 }

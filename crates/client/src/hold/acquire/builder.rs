@@ -159,7 +159,7 @@ impl AcquireBuilder {
                             return Ok(GuardOutcome::TimedOut);
                         }
                     }
-                    Err(Error::SessionLost { .. }) if self.inner().stop_token.is_cancelled() => {
+                    Err(Error::SessionLost { .. }) if self.inner().shutdown_gate.is_closed() => {
                         return Err(Error::Closed);
                     }
                     result => return result,

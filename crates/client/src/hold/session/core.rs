@@ -39,6 +39,8 @@ pub(crate) struct SessionCore {
     is_attached: bool,
     is_closed: AtomicBool,
     stop_watcher: CancellationToken,
+    /// Signals the application to stop its work. Cancelled when the session is lost, and when the client is closed.
+    pub(crate) loss_signal: CancellationToken,
 }
 
 impl SessionCore {
@@ -102,25 +104,37 @@ impl SessionCore {
         if is_attached {
             tracker.lease.mark_shared();
         }
-        let is_closed = AtomicBool::new(false);
-        Arc::new(Self { inner: inner.clone(), id, tracker, renewer_key, is_attached, is_closed, stop_watcher })
+        let core = Arc::new(Self {
+            inner: inner.clone(),
+            id,
+            loss_signal: tracker.lease.loss_token().child_token(),
+            tracker,
+            renewer_key,
+            is_attached,
+            is_closed: AtomicBool::new(false),
+            stop_watcher,
+        });
+        inner.sessions.add(&core);
+        core
     }
 
     pub(crate) fn lease(&self) -> &Arc<HeldLease> {
         &self.tracker.lease
     }
 
-    /// Returns whether the session is alive. Reads the clock.
+    /// Returns whether the application may use the session. Reads the clock.
     pub(crate) fn is_alive(&self) -> bool {
-        self.lease().is_held(&self.inner.clock)
+        self.loss().is_none()
     }
 
     pub(crate) fn loss(&self) -> Option<Loss> {
-        if self.is_alive() { None } else { self.lease().loss() }
+        // Read first, because a loss records its reason before it cancels the signal.
+        let is_signalled = self.loss_signal.is_cancelled();
+        if self.lease().is_held(&self.inner.clock) { is_signalled.then_some(Loss::Closed) } else { self.lease().loss() }
     }
 
     pub(crate) async fn wait_until_lost(&self) -> Loss {
-        self.lease().loss_token().cancelled().await;
+        self.loss_signal.cancelled().await;
         self.lease().loss().unwrap_or(Loss::Closed)
     }
 

@@ -10,6 +10,7 @@ use super::{SessionCore, SessionOptions};
 use crate::connection::pauses::with_timeout_unless_paused;
 use crate::error::Error;
 use crate::hold::client_core::ClientCore;
+use crate::hold::shutdown_gate::ShutdownGate;
 
 type SessionResult = Result<Arc<SessionCore>, Error>;
 type OpenResult = Option<SessionResult>;
@@ -24,8 +25,6 @@ enum DefaultSessionState {
     Closed,
     Opening(watch::Receiver<OpenResult>),
     Open(Arc<SessionCore>),
-    /// The client is shutting down, and opens no more sessions.
-    ShutDown,
 }
 
 impl DefaultSession {
@@ -34,8 +33,8 @@ impl DefaultSession {
         let mut opening = {
             let mut state = self.0.lock();
             match &*state {
+                _ if client.inner.shutdown_gate.is_closed() => return Err(Error::Closed),
                 DefaultSessionState::Open(core) if core.is_alive() => return Ok(core.clone()),
-                DefaultSessionState::ShutDown => return Err(Error::Closed),
                 // Join the open that is in progress, unless its task was dropped with its runtime. In that case the
                 // channel is closed and no result will arrive.
                 DefaultSessionState::Opening(opening) if opening.has_changed().is_ok() => opening.clone(),
@@ -58,16 +57,17 @@ impl DefaultSession {
         }
     }
 
-    /// Disables the default session permanently. A session that is being opened is closed as soon as it opens.
+    /// Drops the default session, which closes it once it has no guard or handle. The shutdown gate must be closed, so
+    /// that no other session takes its place.
     pub(crate) fn shut_down(&self) {
-        *self.0.lock() = DefaultSessionState::ShutDown;
+        *self.0.lock() = DefaultSessionState::Closed;
     }
 
     /// Records the result of opening the session, and returns the result for the waiting tasks. If the client is
     /// shutting down, the session is dropped, which closes it.
-    fn finish_open(&self, result: SessionResult) -> SessionResult {
+    fn finish_open(&self, gate: &ShutdownGate, result: SessionResult) -> SessionResult {
         let mut state = self.0.lock();
-        if matches!(*state, DefaultSessionState::ShutDown) {
+        if gate.is_closed() {
             drop(state);
             return Err(Error::Closed);
         }
@@ -84,9 +84,6 @@ fn spawn_open(client: &Arc<ClientCore>, result_tx: watch::Sender<OpenResult>) {
         let result = opening.await;
         // If the last client handle has been dropped, drop the session too, which closes it.
         let Some(client) = client.upgrade() else { return };
-        if let Ok(core) = &result {
-            client.add_opened_session(core);
-        }
-        result_tx.send_replace(Some(client.default_session.finish_open(result)));
+        result_tx.send_replace(Some(client.default_session.finish_open(&client.inner.shutdown_gate, result)));
     });
 }

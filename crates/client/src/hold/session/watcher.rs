@@ -33,7 +33,8 @@ async fn watch_loop(inner: &Arc<ClientInner>, tracker: &GrantTracker) {
     let target = Some(Target::Session(tracker.lease.id.0.clone()));
     let mut backoff = WATCH_BACKOFF_MIN;
     loop {
-        let mut feed = ResumableWatch::new(inner.connection.clone(), tracker.namespace.clone(), target.clone(), None);
+        let feed = ResumableWatch::new(inner.connection().clone(), tracker.namespace.clone(), target.clone(), None);
+        let mut feed = feed.until_disconnected();
         let error = loop {
             tokio::select! {
                 () = tracker.lease.recheck_notify.notified() => reconcile_grants(inner, tracker).await,
