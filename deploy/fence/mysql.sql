@@ -67,7 +67,7 @@ BEGIN
   DECLARE EXIT HANDLER FOR 1020 SIGNAL SQLSTATE '40001' SET MESSAGE_TEXT = old_snapshot;
   -- Outside a transaction, a savepoint ends at once (error 1305), and so would the lock on the row.
   DECLARE EXIT HANDLER FOR 1305
-    SIGNAL SQLSTATE '25000' SET MESSAGE_TEXT = 'leasehold_fence needs a transaction: begin one first';
+    SIGNAL SQLSTATE '25000' SET MESSAGE_TEXT = 'leasehold_fence needs a transaction: roll back, and begin one first';
   SAVEPOINT leasehold_fence;
   RELEASE SAVEPOINT leasehold_fence;
   -- A frozen holder would otherwise keep the row locked. Only MariaDB has a limit, and it lasts for the connection.
@@ -122,11 +122,28 @@ CREATE PROCEDURE leasehold_fence_as_installer(lock_name VARBINARY(2048), lock_to
 
 DROP PROCEDURE IF EXISTS leasehold_fence //
 
--- Only a caller without rights on the tables (errors 1142 and 1143) depends on the account that installed the fence.
-CREATE PROCEDURE leasehold_fence(lock_name VARBINARY(2048), lock_token BIGINT) MODIFIES SQL DATA SQL SECURITY INVOKER
+-- The parameters take any value, so that an invalid one fails inside the procedure, where the handler applies.
+CREATE PROCEDURE leasehold_fence(lock_name LONGBLOB, lock_token LONGTEXT) MODIFIES SQL DATA SQL SECURITY INVOKER
 BEGIN
-  DECLARE EXIT HANDLER FOR 1142, 1143 CALL leasehold_fence_as_installer(lock_name, lock_token);
-  CALL leasehold_fence_check(lock_name, lock_token);
+  -- An error ends only its statement, so a caller that catches it could write and commit without the fence. After a
+  -- plain ROLLBACK, or a deadlock, its writes would commit one by one. A read-only transaction rejects them until the
+  -- caller ends it. That transaction keeps no snapshot, in case a pool passes the connection on as it is.
+  DECLARE EXIT HANDLER FOR SQLEXCEPTION
+  BEGIN
+    BEGIN
+      -- An XA transaction rejects ROLLBACK, and a procedure cannot read its ID. Only a disconnect prevents its commit.
+      DECLARE EXIT HANDLER FOR SQLEXCEPTION KILL CONNECTION CONNECTION_ID();
+      ROLLBACK AND NO CHAIN NO RELEASE;
+      SET TRANSACTION ISOLATION LEVEL READ COMMITTED;
+      START TRANSACTION READ ONLY;
+    END;
+    RESIGNAL;
+  END;
+  BEGIN
+    -- Only a caller without rights on the tables (errors 1142 and 1143) depends on the account that installed the fence.
+    DECLARE EXIT HANDLER FOR 1142, 1143 CALL leasehold_fence_as_installer(lock_name, lock_token);
+    CALL leasehold_fence_check(lock_name, lock_token);
+  END;
 END //
 
 DROP PROCEDURE IF EXISTS leasehold_fence_cleanup //

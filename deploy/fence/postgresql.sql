@@ -20,68 +20,15 @@ BEGIN
   CREATE TABLE IF NOT EXISTS leasehold_fence_floor (id int PRIMARY KEY CHECK (id = 1), token bigint NOT NULL);
   CREATE OR REPLACE FUNCTION leasehold_fence(lock_name text, lock_token bigint) RETURNS bigint LANGUAGE plpgsql AS $$
   DECLARE
-    idle_limit interval := current_setting('idle_in_transaction_session_timeout');
-    is_postgres_js boolean := current_setting('application_name') = 'postgres.js';
     highest bigint;
-    -- What is blanked out of a statement. A quoted name may look like either, so it is captured and put back.
-    strings_and_comments CONSTANT text := $re$(("[^"]*")+)|'[^']*'|\m[eE]'([^'\\]|\\.|'')*'|[$]\w*[$][^$]*[$]\w*[$]$re$
-      || $re$|[-][-][^\n]*|/[*]([^*]|[*]+[^*/])*[*]+/$re$;
-    blank CONSTANT text := $re$\1 $re$;
-    one_query CONSTANT text := $re$^[\s(]*(select|values|with)\M[^;']*[\s;]*\Z$re$;
-    -- A word, quoted (group 2) or not (group 4). An alias or a type (group 1) and a qualifier (group 6) do no work.
-    any_word CONSTANT text := $re$(?i)(as\s+|::\s*)?(?:"(([^"]|"")+)"|(([\w$]|[^\x01-\x7f])+))(\s*[.])?$re$;
-    -- SQL's EXECUTE with the name of its statement, and what precedes that statement in PREPARE.
-    only_execute CONSTANT text := $re$(?i)^\s*execute\s+(\w+|"[^"]+")[^;]*[\s;]*\Z$re$;
-    prepare_as CONSTANT text := $re$(?i)^\s*prepare\s+(\w+|"[^"]+")\s*([(]([^()]|[(][^()]*[)])*[)])?\s*as\M$re$;
-    query text;
-    prepared_name text;
-    words name[];
   BEGIN
     -- With autocommit, the row would be unlocked before the caller reads or writes anything. A function cannot see
-    -- whether BEGIN was sent, so it records this statement's time, and leasehold_fence_committed rejects a commit that
-    -- no other statement precedes. A transaction that has already written, or a statement that does more, such as an
-    -- UPDATE or a whole transaction in one string, has work that the call protects.
-    IF txid_current_if_assigned() IS NULL THEN
-      query := regexp_replace(current_query(), strings_and_comments, blank, 'g');
-      prepared_name := substring(query FROM only_execute);
-      IF prepared_name IS NOT NULL THEN
-        SELECT regexp_replace(regexp_replace(statement, strings_and_comments, blank, 'g'), prepare_as, '') INTO query
-          FROM pg_prepared_statements WHERE name = (parse_ident(prepared_name))[1];
-      END IF;
-      -- A lone call is one query that names no table or view, and no other function that could use one. That leaves
-      -- PostgreSQL's own functions, except the volatile ones and those that export tables as XML.
-      words := ARRAY(
-        SELECT coalesce(replace(word[2], '""', '"'), lower(word[4] COLLATE "C"))
-          FROM regexp_matches(query, any_word, 'g') AS word WHERE query ~* one_query AND word[1] IS NULL AND word[6] IS NULL
-      );
-      IF 'leasehold_fence' = ANY (words) AND NOT EXISTS (
-        SELECT FROM pg_class WHERE relname = ANY (words) UNION ALL
-        SELECT FROM pg_proc WHERE proname = ANY (words) AND proname <> 'leasehold_fence'
-          AND (pronamespace <> 'pg_catalog'::regnamespace OR provolatile = 'v' OR proname ~ '_to_xml')
-      ) THEN
-        PERFORM set_config('leasehold.lone_call_at', extract(epoch FROM statement_timestamp())::text, true);
-        -- After SET CONSTRAINTS ALL IMMEDIATE, the trigger would run in this statement, and mistake that for the commit.
-        SET CONSTRAINTS leasehold_fence_committed DEFERRED;
-        -- postgres.js 3.4.7 drops an error that follows a statement's result, so the trigger must run now. It ends
-        -- an implicit transaction after each statement: one that began with this Parse or Bind contains nothing else.
-        IF is_postgres_js THEN
-          IF (current_query(), now()) IN (
-            SELECT statement, prepare_time FROM pg_prepared_statements UNION ALL SELECT statement, creation_time FROM pg_cursors
-          ) THEN
-            SET CONSTRAINTS leasehold_fence_committed IMMEDIATE;
-          END IF;
-        END IF;
-      END IF;
-    END IF;
-    -- A frozen holder would otherwise keep the row locked. A limit that is not the whole server's stays as it is.
-    IF idle_limit > '30s' THEN
-      SELECT '0' INTO idle_limit FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'
-        AND source NOT IN ('session', 'client', 'user', 'database', 'database user');
-    END IF;
-    -- After a disconnect, postgres.js 3 sends the rest of the transaction over a new connection, without the fence.
-    -- Version 4 has the same name. With both, a frozen holder blocks its successor instead, which is safe.
-    IF idle_limit = '0' AND NOT is_postgres_js THEN
-      PERFORM set_config('idle_in_transaction_session_timeout', '30s', true);
+    -- whether BEGIN was sent, so it records this statement's time, and leasehold_require_transaction decides at the
+    -- commit. A transaction that wrote before its first call has work that the call protects, and needs no such check.
+    IF txid_current_if_assigned() IS NULL OR current_setting('leasehold.lone_call_at', true) <> '' THEN
+      PERFORM set_config('leasehold.lone_call_at', extract(epoch FROM statement_timestamp())::text, true);
+      -- After SET CONSTRAINTS ALL IMMEDIATE, the trigger would run in this statement instead of at the commit.
+      SET CONSTRAINTS leasehold_fence_committed DEFERRED;
     END IF;
     -- Every call writes the row, so that a transaction whose snapshot lacks this call fails instead of reading old data.
     IF current_setting('transaction_isolation') IN ('read committed', 'read uncommitted') THEN
@@ -127,14 +74,44 @@ BEGIN
       ON CONFLICT (id) DO UPDATE SET token = greatest(previous.token, excluded.token);
     RETURN NULL;
   END $$;
+  -- Runs at the commit, once for each call. It rejects a transaction that has no COMMIT statement after its last call,
+  -- and has used no table but the fence's own. The caller's work can then only follow the commit, without protection.
   CREATE OR REPLACE FUNCTION leasehold_require_transaction() RETURNS trigger LANGUAGE plpgsql AS $$
+  DECLARE
+    last_call_at CONSTANT text := current_setting('leasehold.lone_call_at', true);
+    first_user_oid CONSTANT oid := 16384;
   BEGIN
-    -- Every later statement, including COMMIT, has a later time. The Sync that ends an implicit transaction has none.
-    IF current_setting('leasehold.lone_call_at', true) = extract(epoch FROM statement_timestamp())::text THEN
-      RAISE invalid_transaction_state USING MESSAGE = 'leasehold_fence needs a transaction: begin one first',
-        HINT = 'With autocommit, the call protects nothing. Send BEGIN, the call, your statements and COMMIT over one connection.';
+    -- The trigger has already found a table for another call.
+    IF last_call_at = '' THEN
+      RETURN NULL;
     END IF;
-    RETURN NULL;
+    -- An ordinary transaction ends here, because its COMMIT has a later time than the call. All statements of one string
+    -- have the same time. The Sync message that commits a pipeline without BEGIN is no statement, and has no text.
+    IF last_call_at <> extract(epoch FROM statement_timestamp())::text AND current_query() IS NOT NULL THEN
+      RETURN NULL;
+    END IF;
+    -- A statement, string or pipeline can be a whole transaction. Each table that it has used is still locked. Catalogs
+    -- do not count, because drivers and this query read them. Neither do predicate locks, which outlast a transaction.
+    -- Indexes and TOAST tables (kinds i and t) are locked with their table. A table that was just dropped has no row.
+    IF EXISTS (
+      SELECT FROM pg_locks WHERE pid = pg_backend_pid() AND relation >= first_user_oid AND mode <> 'SIReadLock' AND (
+        SELECT relname IN ('leasehold_fences', 'leasehold_fence_floor') OR relkind IN ('i', 't') FROM pg_class WHERE oid = relation
+      ) IS NOT TRUE
+    ) THEN
+      PERFORM set_config('leasehold.lone_call_at', '', true);
+      RETURN NULL;
+    END IF;
+    -- SET CONSTRAINTS ALL IMMEDIATE runs this trigger too, and the work may still follow. So the trigger queues itself
+    -- once more, for the commit, which may be the current one. That event differs from a call's by its later used_at.
+    IF NEW.used_at = now() THEN
+      SET CONSTRAINTS leasehold_fence_committed DEFERRED;
+      UPDATE leasehold_fences SET used_at = now() + interval '1 microsecond' WHERE name = NEW.name;
+      IF FOUND THEN
+        RETURN NULL;
+      END IF;
+    END IF;
+    RAISE invalid_transaction_state USING MESSAGE = 'leasehold_fence needs a transaction: begin one first',
+      HINT = 'With autocommit, the call protects nothing. Send BEGIN, the call, your statements and COMMIT one by one, over one connection.';
   END $$;
   -- One TRUNCATE can empty both tables, so the highest token of each is set aside before it, and stored after it.
   CREATE OR REPLACE FUNCTION leasehold_keep_truncated_tokens() RETURNS trigger LANGUAGE plpgsql AS $$
@@ -157,6 +134,7 @@ BEGIN
   -- The functions use the tables of their own schema, whatever the caller's search path is.
   EXECUTE 'ALTER FUNCTION leasehold_fence(text, bigint)' || own_search_path;
   EXECUTE 'ALTER FUNCTION leasehold_raise_fence_floor()' || own_search_path;
+  EXECUTE 'ALTER FUNCTION leasehold_require_transaction()' || own_search_path;
   EXECUTE 'ALTER FUNCTION leasehold_keep_truncated_tokens()' || own_search_path;
   -- Replacing a trigger would block all callers behind the longest open transaction.
   IF NOT EXISTS (SELECT FROM pg_trigger WHERE tgrelid = 'leasehold_fences'::regclass AND tgname = 'leasehold_fence_deleted') THEN

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ..databases import Server
-from . import autocommit, calls, deletion, file_recipe, idle_limit, installation
+from . import autocommit, calls, caught_errors, deletion, file_recipe, idle_limit, installation
 
 
 def run(server: Server, prefix: str, rules: list[Callable[[Server, str], None]]) -> None:
@@ -16,12 +16,12 @@ def run(server: Server, prefix: str, rules: list[Callable[[Server, str], None]])
 
 
 def check(server: Server) -> None:
-    run(server, "rule", [*calls.RULES, *autocommit.RULES, *deletion.RULES, *installation.RULES, *idle_limit.RULES])
+    run(server, "rule", [*calls.RULES, *autocommit.RULES, *caught_errors.RULES, *deletion.RULES, *installation.RULES, *idle_limit.RULES])
     if server.kind == "sqlite":
         file_recipe.partial_write_rejects_no_later_holder()
     if server.kind == "mariadb":
         # This setting is off by default before version 11.6, and on since then.
         toggle = "SET GLOBAL innodb_snapshot_isolation = NOT @@GLOBAL.innodb_snapshot_isolation"
         server.administer(toggle)
-        run(server, "other_snapshot_isolation", [*calls.RULES, *deletion.RULES])
+        run(server, "other_snapshot_isolation", [*calls.RULES, *caught_errors.RULES, *deletion.RULES])
         server.administer(toggle)

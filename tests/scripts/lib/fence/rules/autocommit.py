@@ -2,54 +2,94 @@
 
 from __future__ import annotations
 
+import secrets
 from itertools import product
 
 from psycopg.pq import DiagnosticField, ExecStatus
 
 from ..databases import Database, Server
-from .steps import LEVELS, admits, assert_needs_transaction, install
+from .steps import LEVELS, admits, assert_needs_transaction, begin, install
 
 CALL = "SELECT leasehold_fence('account', 100)"
+OTHER_CALL = "SELECT leasehold_fence('other', 100)"
 INCREMENT = "UPDATE counter SET n = n + 1"
-# As drivers, query builders and tracing libraries write them.
+IMMEDIATE = "SET CONSTRAINTS ALL IMMEDIATE"
+# None of these uses a table, so the caller's work can only follow it.
 LONE_CALLS = [
     CALL,
-    "\n  select Leasehold_Fence (\n'account' , 100\n) ;\n",
     "SELECT * FROM public.leasehold_fence('account', 100) AS fence",
-    """SELECT "public"."leasehold_fence"('account'::text, CAST(100 AS bigint))::text AS "the token\"""",
-    "SELECT leasehold_fence(lock_name => 'it''s; a ) -- name', lock_token => 100)",
     "/* app='bank'; */ SELECT leasehold_fence('account', 100) -- it's (traced",
     "SELECT leasehold_fence('account', 100), leasehold_fence('other', 100)",
-    f"{CALL} AS leasehold_fence_1 \n LIMIT 1::INTEGER OFFSET 0",
-    f"{CALL} IS NOT NULL AS counter FETCH FIRST 1 ROWS ONLY",
-    "SELECT leasehold_fence(concat('acc', 'ount')::varchar(99), CAST((100) AS numeric(20))::bigint)",
-    "SELECT 1 FROM leasehold_fence('counter', 100)",
-    "SELECT count(*) FROM leasehold_fence($$counter$$, 100)",
-    "SELECT f.token, 1 FROM leasehold_fence(E'it\\'s', 100) AS f(token)",
-    f"SELECT count(*) FROM ({CALL}) AS anon_1",
+    "SELECT leasehold_fence(name, 100) FROM unnest(ARRAY['account', 'other']) AS name",
+    f"SELECT counter FROM ({CALL}) AS fence (counter)",
     f"WITH fence AS ({CALL}) SELECT * FROM fence",
     "VALUES (leasehold_fence('account', 100))",
+    f"{CALL}; {OTHER_CALL}",
+    f"{CALL}; {CALL}",
+    f"SET LOCAL lock_timeout = '1min'; {CALL}; SELECT 1",
+    f"{IMMEDIATE}; {CALL}",
+    f"{CALL}; {IMMEDIATE}",
+    f"{CALL}, pg_advisory_xact_lock(1)",
+    f"{CALL} FROM pg_class LIMIT 1",
+    "SELECT only_call()",
+    "CALL only_call_procedure()",
+    "DO $$ BEGIN PERFORM only_call(); END $$",
+    # PostgreSQL stores a name of this length in a TOAST table.
+    f"SELECT leasehold_fence('{secrets.token_hex(1200)}', 100)",
 ]
-# Each reads a table, or calls a function that might use one.
-QUERIES_WITH_WORK = [
-    f"{CALL} FROM Counter LIMIT 1",
-    "SELECT n FROM leasehold_fence('account', 100) AS f, public.counter",
-    """SELECT 1 FROM leasehold_fence('account', 100) AS f JOIN "A ""view"" -- quoted" ON true""",
-    f"{CALL} UNION ALL TABLE counter",
-    f"{CALL} FROM Übersicht",
-    "SELECT leasehold_fence('account', (SELECT 100 + n FROM counter))",
-    "SELECT leasehold_fence(E'it\\'s', 100) FROM counter WHERE E'it\\'s' <> ''",
-    "SELECT leasehold_fence($a$it's$a$, 100) FROM counter WHERE $$it's$$ <> ''",
-    "SELECT leasehold_fence('account', 100 + balance())",
-    f"{CALL} LIMIT 1 + public.balance()",
-    f"{CALL}, pg_notify('account', 'changed')",
+# Each is a whole transaction, and adds 1 to the counter.
+WRITES = [
+    f"BEGIN; {CALL}; {INCREMENT}; COMMIT",
+    f"{CALL}; {INCREMENT}",
+    f"{INCREMENT}; {CALL}",
+    f"{CALL}; {INCREMENT}; {OTHER_CALL}",
+    f"BEGIN; SAVEPOINT first; {CALL}; RELEASE first; SAVEPOINT second; {INCREMENT}; COMMIT",
+    f"{IMMEDIATE}; {CALL}; {INCREMENT}",
+    f"{CALL}; {OTHER_CALL}; {IMMEDIATE}; {INCREMENT}",
+    f"{CALL}; {INCREMENT}; {IMMEDIATE}; {OTHER_CALL}",
+    f"{INCREMENT} WHERE leasehold_fence('account', 100) > 0",
+    f"WITH fence AS ({CALL}) {INCREMENT} FROM fence",
+    "SELECT deposit()",
+    "CALL deposit_and_commit()",
+    f"DO $$ BEGIN PERFORM only_call(); {INCREMENT}; END $$",
+    f"DO $$ BEGIN PERFORM only_call(); {INCREMENT}; EXCEPTION WHEN division_by_zero THEN NULL; END $$",
+]
+READS = [
+    f"{CALL} FROM counter",
+    f"{CALL}; TABLE counter",
+    f"{CALL} FROM counter_view",
+    "SELECT leasehold_fence('account', (SELECT 100 FROM counter))",
+    f"{CALL}, balance()",
 ]
 
 
 def install_with_counter(server: Server, name: str) -> Database:
     db, _ = install(server, name)
     db.sql("CREATE TABLE counter AS SELECT 0 AS n")
+    db.sql("CREATE VIEW counter_view AS TABLE counter")
+    db.sql("CREATE FUNCTION balance() RETURNS int STABLE LANGUAGE sql AS 'TABLE counter'")
+    db.sql(f"CREATE FUNCTION only_call() RETURNS bigint LANGUAGE sql AS $$ {CALL} $$")
+    db.sql(f"CREATE PROCEDURE only_call_procedure() LANGUAGE sql AS $$ {CALL} $$")
+    db.sql(f"CREATE FUNCTION deposit() RETURNS void LANGUAGE sql AS $$ {CALL}; {INCREMENT} $$")
+    db.sql("CREATE PROCEDURE deposit_and_commit() LANGUAGE plpgsql AS $$ BEGIN PERFORM deposit(); COMMIT; END $$")
     return db
+
+
+def send_pipeline(db: Database, *statements: str) -> str | None:
+    """Sends the statements with one Sync at the end, and returns the SQLSTATE of the error, if there is one.
+
+    This uses libpq directly, because psycopg's own pipeline cannot be left after an error at the Sync.
+    """
+    connection, state = db.connection.pgconn, None
+    connection.enter_pipeline_mode()
+    for statement in statements:
+        connection.send_query_params(statement.encode(), [])
+    connection.pipeline_sync()
+    while (result := connection.get_result()) is None or result.status != ExecStatus.PIPELINE_SYNC:
+        if result is not None and result.status == ExecStatus.FATAL_ERROR:
+            state = result.error_field(DiagnosticField.SQLSTATE).decode()
+    connection.exit_pipeline_mode()
+    return state
 
 
 def call_without_a_transaction_fails(server: Server, name: str) -> None:
@@ -59,10 +99,11 @@ def call_without_a_transaction_fails(server: Server, name: str) -> None:
     # First the lock has no row, and then it has one.
     for token in [100, 101]:
         assert_needs_transaction(db, db.fence_sql, "account", 400)
+        db.sql("ROLLBACK")
         assert admits(db, "account", token), "the failed call recorded its token"
 
 
-def every_spelling_of_a_lone_call_fails(server: Server, name: str) -> None:
+def calls_without_other_work_fail(server: Server, name: str) -> None:
     if server.dialect != "postgresql":
         return
     db = install_with_counter(server, name)
@@ -75,102 +116,106 @@ def every_spelling_of_a_lone_call_fails(server: Server, name: str) -> None:
         assert_needs_transaction(db, db.fence_sql, level, 100)
 
 
+def commit_between_the_call_and_the_work_fails(server: Server, name: str) -> None:
+    if server.dialect != "postgresql":
+        return
+    db = install_with_counter(server, name)
+    assert_needs_transaction(db, f"BEGIN; {CALL}; COMMIT; {INCREMENT}")
+    assert_needs_transaction(db, f"DO $$ BEGIN PERFORM only_call(); COMMIT; {INCREMENT}; END $$")
+    assert send_pipeline(db, f"DO $$ BEGIN PERFORM only_call(); COMMIT; {INCREMENT}; END $$") == "25000"
+    assert db.sql("SELECT n FROM counter") == 0
+
+
+def tables_of_other_transactions_do_not_count(server: Server, name: str) -> None:
+    """The predicate locks of a committed transaction remain while one that overlapped it is open."""
+    if server.kind != "postgresql":
+        return
+    db, other = install_with_counter(server, name), Database(server, name)
+    for connection in [other, db]:
+        begin(connection, "SERIALIZABLE")
+        connection.sql("TABLE counter")
+    db.sql(INCREMENT)
+    db.sql("COMMIT")
+    assert db.sql("SELECT count(*) FROM pg_locks WHERE pid = pg_backend_pid() AND mode = 'SIReadLock'")
+    assert_needs_transaction(db, CALL)
+
+
+def fence_of_another_schema_is_no_work(server: Server, name: str) -> None:
+    if server.dialect != "postgresql":
+        return
+    db, _ = install(server, name)
+    server.run_checked(name, f"CREATE SCHEMA tenant; SET search_path = tenant;\n{server.file.read_text()}")
+    assert_needs_transaction(db, f"{CALL}; SELECT tenant.leasehold_fence('account', 100)")
+    assert_needs_transaction(db, "SET LOCAL search_path = ''; SELECT tenant.leasehold_fence('account', 100)")
+
+
 def execute_counts_as_its_prepared_statement(server: Server, name: str) -> None:
     """A pooler does not keep the statements that SQL prepares."""
     if server.kind != "postgresql":
         return
     db = install_with_counter(server, name)
-    for prepared, statement in [
-        (f"plain AS {CALL}", "EXECUTE plain"),
-        ("Typed(text, numeric(20)) AS SELECT leasehold_fence($1, $2::bigint);", "execute TYPED ('it''s; a name', 100); -- traced"),
-        (f'"Quoted name" AS {CALL}', '/* app */ EXECUTE "Quoted name"'),
-    ]:
-        db.sql(f"PREPARE {prepared}")
-        assert_needs_transaction(db, statement)
-        with db.transaction():
-            db.sql(statement)
+    db.sql(f"PREPARE plain AS {CALL}")
+    assert_needs_transaction(db, "EXECUTE plain")
+    with db.transaction():
+        db.sql("EXECUTE plain")
     db.sql(f"PREPARE deposit AS {INCREMENT} WHERE leasehold_fence('account', 100) > 0")
     for statement in ["EXECUTE deposit", f"EXECUTE plain; {INCREMENT}"]:
         db.sql(statement)
     assert db.sql("SELECT n FROM counter") == 2
 
 
-def statement_that_does_more_than_the_call_succeeds(server: Server, name: str) -> None:
+def statement_that_uses_a_table_succeeds(server: Server, name: str) -> None:
     if server.dialect != "postgresql":
         return
     db = install_with_counter(server, name)
-    db.sql(f"CREATE FUNCTION deposit() RETURNS void LANGUAGE sql AS $$ {CALL}; {INCREMENT} $$")
-    statements = [
-        f"BEGIN; {CALL}; {INCREMENT}; COMMIT",
-        f"{CALL}; {INCREMENT}",
-        f"{CALL} /* first */; {INCREMENT} /* second */; {CALL}",
-        f"{INCREMENT} WHERE leasehold_fence('account', 100) > 0",
-        f"WITH fence AS ({CALL}) {INCREMENT} FROM fence",
-        "SELECT deposit()",
-        f"{CALL}, deposit()",
-        f"DO $$ BEGIN PERFORM leasehold_fence('account', 100); {INCREMENT}; END $$",
-    ]
-    for statement in statements:
+    for statement in [*WRITES, *READS]:
         db.sql(statement)
     # With parameters, the driver uses the extended protocol.
     db.sql(f"{INCREMENT} WHERE leasehold_fence(?, ?) > 0", "account", 100)
-    assert db.sql("SELECT n FROM counter") == len(statements) + 1
-    # A transaction that only records its token is no mistake either.
-    db.sql("BEGIN; SELECT leasehold_fence('account', 101); COMMIT")
-    assert not admits(db, "account", 100)
+    assert db.sql("SELECT n FROM counter") == len(WRITES) + 1
+    db.sql(f"{CALL}; DROP TABLE counter CASCADE")
 
 
-def query_that_may_use_a_table_succeeds(server: Server, name: str) -> None:
+def call_from_a_trigger_succeeds(server: Server, name: str) -> None:
     if server.dialect != "postgresql":
         return
     db = install_with_counter(server, name)
-    db.sql("""CREATE VIEW "A ""view"" -- quoted" AS TABLE counter; CREATE VIEW Übersicht AS TABLE counter""")
-    db.sql("CREATE FUNCTION balance() RETURNS int STABLE LANGUAGE sql AS 'TABLE counter'")
-    for statement in QUERIES_WITH_WORK:
-        assert db.sql(statement) is not None, statement
+    db.sql("CREATE FUNCTION fence_row() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM only_call(); RETURN NEW; END $$")
+    for trigger in [
+        "TRIGGER fenced BEFORE INSERT ON counter FOR EACH STATEMENT",
+        "TRIGGER fenced BEFORE INSERT ON counter FOR EACH ROW",
+        "TRIGGER fenced AFTER INSERT ON counter FOR EACH ROW",
+        "CONSTRAINT TRIGGER fenced AFTER INSERT ON counter INITIALLY DEFERRED FOR EACH ROW",
+    ]:
+        db.sql(f"CREATE {trigger} EXECUTE FUNCTION fence_row()")
+        db.sql("INSERT INTO counter VALUES (1), (1)")
+        db.sql("DROP TRIGGER fenced ON counter")
+    assert db.sql("SELECT sum(n) FROM counter") == 8
 
 
-def pipeline_is_a_transaction(server: Server, name: str) -> None:
-    """Drivers send a batch without BEGIN, and the server commits it as a whole. The fence sees no statement between two calls."""
+def pipeline_succeeds_with_a_table_or_a_commit(server: Server, name: str) -> None:
+    """Drivers send a batch without BEGIN, as for `executemany`, and the server commits it as a whole."""
     if server.dialect != "postgresql":
         return
     db = install_with_counter(server, name)
-    for batch in [(CALL, INCREMENT), (INCREMENT, CALL), (CALL, INCREMENT, CALL)]:
-        with db.connection.pipeline():
-            for statement in batch:
-                db.connection.execute(statement)
+    for batch in [(CALL, OTHER_CALL), (CALL, "SELECT 1"), ("SELECT 1", CALL)]:
+        assert send_pipeline(db, *batch) == "25000", batch
+    for work in [(CALL, INCREMENT), (INCREMENT, CALL), (CALL, INCREMENT, CALL), ("BEGIN", CALL, "COMMIT")]:
+        assert send_pipeline(db, *work) is None, work
     assert db.sql("SELECT n FROM counter") == 3
 
 
-def postgres_js_gets_the_error_before_the_result(server: Server, name: str) -> None:
-    """The driver prepares a statement at its first use, and only binds it later."""
-    if server.kind != "postgresql":
+def only_a_transaction_without_commit_reads_the_locks(server: Server, name: str) -> None:
+    """Reading pg_locks copies the locks of the whole server. Without the right to do so, a transaction that tries it fails."""
+    if server.dialect != "postgresql":
         return
-    server.install(name)
-    db = Database(server, name, options="-c application_name=postgres.js")
-    connection = db.connection.pgconn
-
-    def send_call(is_first_use: bool) -> list[bytes | None]:
-        """Returns the SQLSTATE of the call's own result, and then that of any later error."""
-        connection.enter_pipeline_mode()
-        if is_first_use:
-            connection.send_prepare(b"call", CALL.encode())
-        connection.send_query_prepared(b"call", [])
-        connection.pipeline_sync()
-        states = []
-        while (result := connection.get_result()) is None or result.status != ExecStatus.PIPELINE_SYNC:
-            if result is not None and result.status != ExecStatus.COMMAND_OK:
-                states.append(result.error_field(DiagnosticField.SQLSTATE))
-        connection.exit_pipeline_mode()
-        return states
-
-    assert [send_call(True), send_call(False)] == [[b"25000"]] * 2
-    connection.enter_pipeline_mode()
-    connection.send_prepare(b"begin", b"BEGIN")
-    connection.send_query_prepared(b"begin", [])
-    assert send_call(False) == [None]
-    db.sql("COMMIT")
-    assert not admits(db, "account", 99)
+    db = install_with_counter(server, name)
+    server.run_checked(name, "REVOKE SELECT ON pg_locks FROM PUBLIC", server.admin)
+    for statements in [[CALL], [CALL, OTHER_CALL, INCREMENT], [INCREMENT, CALL]]:
+        with db.transaction():
+            for statement in statements:
+                db.sql(statement)
+    assert send_pipeline(db, CALL, INCREMENT) == "42501"
 
 
 def immediate_constraints_reject_no_transaction(server: Server, name: str) -> None:
@@ -179,7 +224,7 @@ def immediate_constraints_reject_no_transaction(server: Server, name: str) -> No
     db = install_with_counter(server, name)
     for position, savepoint in product(range(4), ["SELECT", "SAVEPOINT nested"]):
         statements = [savepoint, CALL, CALL, INCREMENT]
-        statements.insert(position, "SET CONSTRAINTS ALL IMMEDIATE")
+        statements.insert(position, IMMEDIATE)
         with db.transaction():
             for statement in statements:
                 db.sql(statement)
@@ -188,11 +233,14 @@ def immediate_constraints_reject_no_transaction(server: Server, name: str) -> No
 
 RULES = [
     call_without_a_transaction_fails,
-    every_spelling_of_a_lone_call_fails,
+    calls_without_other_work_fail,
+    commit_between_the_call_and_the_work_fails,
+    tables_of_other_transactions_do_not_count,
+    fence_of_another_schema_is_no_work,
     execute_counts_as_its_prepared_statement,
-    statement_that_does_more_than_the_call_succeeds,
-    query_that_may_use_a_table_succeeds,
-    pipeline_is_a_transaction,
-    postgres_js_gets_the_error_before_the_result,
+    statement_that_uses_a_table_succeeds,
+    call_from_a_trigger_succeeds,
+    pipeline_succeeds_with_a_table_or_a_commit,
+    only_a_transaction_without_commit_reads_the_locks,
     immediate_constraints_reject_no_transaction,
 ]

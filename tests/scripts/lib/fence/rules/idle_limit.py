@@ -1,50 +1,31 @@
-"""A frozen holder is disconnected, unless the user has chosen another limit. MySQL and SQLite have no such limit."""
+"""A frozen holder is disconnected on MariaDB, and on PostgreSQL after the guide's statement. MySQL and SQLite have no such limit."""
 
 from __future__ import annotations
 
-from ..databases import OWNER, Database, Server
+import re
+
+from zoo.chaos import ROOT
+
+from ..databases import Database, Server
 from .steps import TIMEOUT, admits, install, start_blocked
 
 POSTGRESQL_LIMIT = "idle_in_transaction_session_timeout"
 DAY = 86_400
 
 
-def preset_postgresql(server: Server, value: str) -> None:
-    admin = Database(server, "postgres", server.admin)
-    admin.sql(f"ALTER SYSTEM SET {POSTGRESQL_LIMIT} = '{value}'")
-    admin.sql("SELECT pg_reload_conf()")
-    # New connections inherit the value once the server has read its files.
-    while Database(server, "postgres", server.admin).sql(f"SHOW {POSTGRESQL_LIMIT}") != value:
-        pass
-
-
-def postgresql_limit_replaces_only_a_long_one_of_the_server(server: Server, name: str) -> None:
-    if server.kind != "postgresql":
-        return
-    admin = Database(server, name, server.admin)
-    server.install(name)
-
-    def limit_after_call(statement: str = "", options: str = "") -> object:
-        db = Database(server, name, options=options)
-        if statement:
-            db.sql(statement)
-        before = db.sql(f"SHOW {POSTGRESQL_LIMIT}")
+def assert_call_keeps_the_limit(db: Database, token: int) -> None:
+    for limit in ["0", "20s", "1d"]:
         with db.transaction():
-            db.fence("account", 100)
-            during = db.sql(f"SHOW {POSTGRESQL_LIMIT}")
-        assert db.sql(f"SHOW {POSTGRESQL_LIMIT}") == before
-        return during
+            db.sql(f"SET LOCAL {POSTGRESQL_LIMIT} = '{limit}'")
+            db.fence("account", token)
+            assert db.sql(f"SHOW {POSTGRESQL_LIMIT}") == limit
 
-    for preset, expected in [("20s", "20s"), ("1d", "30s"), ("0", "30s")]:
-        preset_postgresql(server, preset)
-        assert limit_after_call() == expected, preset
-        assert limit_after_call(options="-c application_name=postgres.js") == preset
-        assert limit_after_call(f"SET {POSTGRESQL_LIMIT} = '1d'") == "1d"
-        assert limit_after_call(options=f"-c {POSTGRESQL_LIMIT}=1d") == "1d"
-        for scope in [f"ROLE {OWNER}", f"DATABASE {name}", f"ROLE {OWNER} IN DATABASE {name}"]:
-            admin.sql(f"ALTER {scope} SET {POSTGRESQL_LIMIT} = '1d'")
-            assert limit_after_call() == "1d", scope
-            admin.sql(f"ALTER {scope} RESET {POSTGRESQL_LIMIT}")
+
+def postgresql_fence_sets_no_limit(server: Server, name: str) -> None:
+    if server.dialect != "postgresql":
+        return
+    db, _ = install(server, name)
+    assert_call_keeps_the_limit(db, 100)
 
 
 def mariadb_limit_replaces_only_a_long_one_of_the_server(server: Server, name: str) -> None:
@@ -72,17 +53,21 @@ def mariadb_limit_replaces_only_a_long_one_of_the_server(server: Server, name: s
         assert (db.sql(f"SELECT @@{general}"), db.sql(f"SELECT @@{write}")) == expected, (presets, own_setting)
 
 
-def frozen_holder_is_disconnected_despite_a_long_preset(server: Server, name: str) -> None:
+def frozen_holder_is_disconnected(server: Server, name: str) -> None:
     if server.kind in ("sqlite", "mysql"):
         return
     if server.kind == "mariadb":
         server.administer(f"SET GLOBAL idle_transaction_timeout = {DAY}")
     else:
-        preset_postgresql(server, "1d")
+        [statement] = re.findall(rf"ALTER [^`\n]*{POSTGRESQL_LIMIT}[^`\n]*", (ROOT / "docs/protect-your-data.md").read_text())
+        server.run_checked(name, statement)
     frozen, successor = install(server, name)
     frozen.sql("BEGIN")
     frozen.fence("frozen", 300)
     assert start_blocked(server, lambda: admits(successor, "frozen", 301)).result(TIMEOUT)
+    if server.dialect == "postgresql":
+        # The takeovers that follow must work without a limit.
+        server.run_checked(name, f"ALTER ROLE CURRENT_USER RESET {POSTGRESQL_LIMIT}")
     try:
         frozen.sql("COMMIT")
     except frozen.error:
@@ -91,7 +76,7 @@ def frozen_holder_is_disconnected_despite_a_long_preset(server: Server, name: st
 
 
 RULES = [
-    postgresql_limit_replaces_only_a_long_one_of_the_server,
+    postgresql_fence_sets_no_limit,
     mariadb_limit_replaces_only_a_long_one_of_the_server,
-    frozen_holder_is_disconnected_despite_a_long_preset,
+    frozen_holder_is_disconnected,
 ]

@@ -7,6 +7,7 @@ import subprocess
 from zoo.chaos import ROOT
 
 from ..databases import FILES, OWNER, Database, Server
+from .idle_limit import assert_call_keeps_the_limit
 from .steps import FUTURE, admits, assert_fails, assert_fences, assert_needs_transaction, assert_truncate_forgets_nothing
 from .steps import install, install_trigger
 
@@ -124,6 +125,17 @@ def released_files(server: Server) -> dict[str, tuple[str, str]]:
     return files
 
 
+def assert_has_current_behavior(db: Database, token: int) -> None:
+    """Checks the behavior in which the released files differ from the current one."""
+    if db.server.dialect == "postgresql":
+        assert_needs_transaction(db, f"SELECT leasehold_fence('account', {token}); SELECT leasehold_fence('other', {token})")
+        assert_call_keeps_the_limit(db, token)
+    elif db.server.dialect == "mysql":
+        assert_needs_transaction(db, db.fence_sql, "account", token)
+        assert_fails(db, "READ ONLY", DELETE_ALL)
+        db.sql("ROLLBACK")
+
+
 def upgrade_from_each_release_keeps_all_tokens(server: Server, name: str) -> None:
     for number, (text, (commit, path)) in enumerate(released_files(server).items()):
         print(f"{server.kind}: upgrading {path} of {commit}", flush=True)
@@ -145,9 +157,9 @@ def upgrade_from_each_release_keeps_all_tokens(server: Server, name: str) -> Non
         # mysql-owner.sql leaves an old trigger, which keeps working until mysql.sql replaces it.
         assert_fences(db, 202, deletion)
         assert_truncate_forgets_nothing(db, 203)
-        if server.kind != "sqlite":
-            assert_needs_transaction(db, db.fence_sql, "account", 203)
+        assert_has_current_behavior(db, 203)
         install_trigger(server, database)
+        assert_has_current_behavior(db, 203)
         assert_fences(db, 204, DELETE_ALL)
         assert not admits(db, "deleted", 99) and admits(db, "deleted", 205)
         db.connection.close()
