@@ -28,7 +28,7 @@ async function post(path, body, timeout = 5_000) {
   await sleep(100);
 }
 
-/** Runs `work` under the lock. Check `isHeld` before each write, and send the token with it. */
+/** Runs `work` under the lock. It must not block the event loop. Check `isHeld` before each write, and send the token with it. */
 async function withLock(name, work) {
   const request = { id: crypto.randomUUID(), lock: name, ttl_ms: TTL, wait_ms: 3_000 };
   const loss = new AbortController();

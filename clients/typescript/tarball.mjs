@@ -7,7 +7,8 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 
 const here = import.meta.dirname;
-const { scripts: _scripts, devDependencies: _tools, ...manifest } = JSON.parse(readFileSync(join(here, "package.json"), "utf8"));
+const manifest = JSON.parse(readFileSync(join(here, "package.json"), "utf8"));
+for (const key of ["scripts", "devDependencies", "allowScripts"]) delete manifest[key];
 const staged = mkdtempSync(join(tmpdir(), "leasehold-tarball-"));
 try {
   for (const name of [...manifest.files, "README.md", "LICENSE"]) cpSync(join(here, name), join(staged, name), { recursive: true });

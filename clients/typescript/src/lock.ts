@@ -86,6 +86,7 @@ export class HeldLock extends BaseLock {
   /** Resolves once `atLeastMs` has passed, the lock is lost, or the wait is cancelled. */
   async #waitAtLeast(): Promise<void> {
     this.#wasHeldUntilWorkEnded = true;
+    this.#renewer.deferRelease(this.#holdUntil);
     for (let left = this.#atLeastLeftMs; left > 0; left = this.#atLeastLeftMs)
       await sleep(Math.min(left, CLOCK_CHECK_MS), [this.signal, this.#cancelSignal]);
   }

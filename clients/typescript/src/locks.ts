@@ -9,7 +9,7 @@ import { MultiMap } from "./common/multi-map.js";
 import { sleep } from "./common/sleep.js";
 import type { Network } from "./connection/network.js";
 import { Reader } from "./connection/reader.js";
-import { Transport } from "./connection/transport.js";
+import { readCa, Transport } from "./connection/transport.js";
 import { Actors } from "./hold/actors.js";
 import { Hold } from "./hold/hold.js";
 import { PendingReleases } from "./hold/pending-releases.js";
@@ -22,6 +22,8 @@ import { type LockOptions, namesOf, toHoldSpec, type WaitingOptions, type Wanted
 import { LockReporter } from "./lock-report.js";
 import { ReentrantLocker } from "./reentrant.js";
 import { type LocksOptions, resolveSettings, type Settings } from "./settings.js";
+import { StandbyClient } from "./standby/client.js";
+import { StandbyLink } from "./standby/link.js";
 import { WaitReporter } from "./wait-reporter.js";
 import { watchEvents, watchLeader } from "./watch.js";
 
@@ -36,6 +38,8 @@ interface Components extends RenewerContext {
   readonly identity: Identity;
   readonly actors: Actors;
   readonly reader: Reader;
+  /** Undefined for a fake, whose lock table another thread cannot reach. */
+  readonly standby: StandbyClient | undefined;
 }
 
 /** The parts of a client that `FakeLocks` supplies. */
@@ -50,6 +54,10 @@ interface Overrides {
  *
  * All locks share one WebSocket, preferably to the leader. If a node or proxy rejects it, the client uses plain requests, and waiters
  * beyond the first 100 (4 in a browser) notice their grants late.
+ *
+ * In Node.js and Deno, a worker thread renews the locks while synchronous work blocks the event loop, up to `maxHoldMs`. All clients share
+ * it. It starts with the first grant, and stops after one to two minutes without a lock. Without that thread, such work loses its lock
+ * after the TTL: in a browser, with `FakeLocks`, and under Node.js's `--permission` without `--allow-worker`.
  *
  * In Node.js, a lock that is never released keeps the process running. So does a release without a response, for up to 5 s. A normal exit
  * waits up to 3 s for background releases. After `process.exit()` or an unhandled `SIGTERM`, a lock stays held until its TTL expires, as
@@ -184,21 +192,24 @@ function createComponents(settings: Settings, onWait: LocksOptions["onWait"], ov
   const { network, held = new MultiMap<Renewer>() } = overrides;
   const clock = new Clock();
   const identity = createIdentity();
-  const transport = Transport.create(settings, clock, network);
+  const transportSettings = readCa(settings);
+  const transport = Transport.create(transportSettings, clock, network);
+  const standby = network === undefined ? new StandbyClient(transportSettings, transport) : undefined;
   const actors = new Actors(identity.client, identity.randomId);
   const waitReporter = new WaitReporter(transport, settings.namespace, onWait);
   const reader = new Reader(transport, settings.namespace);
-  return { settings, identity, actors, reader, held, transport, waitReporter, clock, startSlots: createStartSlots(transport) };
+  return { settings, identity, actors, reader, standby, held, transport, waitReporter, clock, startSlots: createStartSlots(transport) };
 }
 
 function startHold(locks: Wanted | readonly Wanted[], names: readonly string[], options: LockOptions, components: Components): Renewer {
-  const { identity, actors, clock } = components;
+  const { identity, actors, clock, standby } = components;
   const { namespace, owner = identity.owner } = components.settings;
   const { actor } = options;
   const client = actor === undefined ? identity.client : actors.clientOf(actor);
   const spec = toHoldSpec(locks, options, { id: identity.randomId(), client, namespace, owner });
   const now = clock.now();
-  const renewer = new Renewer(new Hold(spec, now), names, components, now);
+  const hold = new Hold(spec, now);
+  const renewer = new Renewer(hold, names, components, now, standby && new StandbyLink(hold, standby));
   if (actor !== undefined) actors.add(actor, renewer);
   return renewer;
 }

@@ -3,7 +3,10 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
+import { Clock } from "../src/common/clock.js";
 import type { Network } from "../src/connection/network.js";
+import { Request } from "../src/connection/request.js";
+import { Transport } from "../src/connection/transport.js";
 import { Locks, type LocksOptions } from "../src/index.js";
 import { CONNECT_TIMEOUT_MS } from "../src/selection/constants.js";
 import { LockTable } from "../src/testing/lock-table.js";
@@ -102,4 +105,19 @@ test("a slow handshake that no request waits for is not abandoned", async () => 
   const keepAlive = setInterval(() => {}, 1000);
   await locks.request("orders", Boolean).finally(() => clearInterval(keepAlive));
   assert.deepEqual(events, ["dialing"]);
+});
+
+test("a copy of a transport uses the known addresses while DNS fails", async () => {
+  const [clock, memory] = [new Clock(), createMemoryNetwork(new LockTable())];
+  const send = (transport: Transport) =>
+    new Promise((resolve) => {
+      const spec = { call: "release", body: '{"id":"a"}', kind: "ongoing", waitMs: 0, sentAt: clock.now() } as const;
+      transport.send(new Request({ responded: (_, { status }) => resolve(status), failed: (_, failure) => resolve(failure) }, spec));
+    });
+  const original = Transport.create(settings, clock, { ...memory, resolve: async () => ["127.0.0.1"] });
+  const beforeLookup = original.learned;
+  assert.equal(await send(original), 200);
+  assert.notEqual(original.learned, beforeLookup);
+  const copy = Transport.create(settings, clock, { ...memory, resolve: () => Promise.reject(new Error("no DNS")) }, original.learned);
+  assert.equal(await send(copy), 200);
 });

@@ -15,7 +15,7 @@ import { promisify } from "node:util";
 /** The package root and the built client, relative to the compiled tests. */
 export const PACKAGE = fileURLToPath(new URL("../../", import.meta.url));
 export const CLIENT_URL = new URL("../../dist/esm/index.js", import.meta.url);
-const BINARY = process.env.LEASEHOLD_BIN || fileURLToPath(new URL("../../../../target/debug/leasehold", import.meta.url));
+export const BINARY = process.env.LEASEHOLD_BIN || fileURLToPath(new URL("../../../../target/debug/leasehold", import.meta.url));
 const PASSWORD = "password-for-client-tests";
 const START_ATTEMPTS_MAX = 5;
 
@@ -25,10 +25,16 @@ if (NEEDS_NODE.skip) console.error(`SKIPPED: ${BINARY} is not built and LEASEHOL
 
 export interface RealNode extends AsyncDisposable {
   readonly address: string;
+  /** Runs a subcommand of `leasehold` against this node, and returns its output. */
+  cli(...args: string[]): Promise<string>;
   readonly pid: number | undefined;
   readonly password: string;
   /** Runs a program whose clients use this node, and returns its output. */
   run(program: string, ...args: string[]): Promise<string>;
+}
+
+export async function runBinary(...args: string[]): Promise<string> {
+  return (await promisify(execFile)(BINARY, args)).stdout;
 }
 
 export async function startRealNode(): Promise<RealNode> {
@@ -44,6 +50,7 @@ export async function startRealNode(): Promise<RealNode> {
     process.once("exit", () => child.kill());
     return {
       address,
+      cli: (...args) => runBinary(...args, "--endpoints", `127.0.0.1:${port}`),
       pid: child.pid,
       password: PASSWORD,
       run: async (program, ...args) =>

@@ -5,10 +5,10 @@ export class AccessToken {
   value: string | undefined;
   readonly #read: (() => string) | undefined;
 
-  /** Throws if the token cannot be read or is not a valid header value. */
-  constructor(read: (() => string) | undefined) {
+  /** Throws if the token cannot be read or is not a valid header value. With `value`, it is not read until a node rejects that value. */
+  constructor(read: (() => string) | undefined, value?: string) {
     this.#read = read;
-    this.value = read && validateToken(read());
+    this.value = value ?? (read && validateToken(read()));
   }
 
   /** Reloads the token after a node has rejected it. Returns whether the current token differs from `rejected`. */

@@ -11,6 +11,8 @@ export class Host {
   readonly placeholder: Address | undefined;
   /** Why the last lookup failed. */
   failure: Failure = TIMED_OUT;
+  /** The result of the last successful lookup. */
+  ips: readonly string[] = [];
   readonly #pool: Pool<Address>;
   readonly #context: AddressContext;
   /** Undefined if the host is an IP address or the runtime resolves names itself. */
@@ -19,7 +21,8 @@ export class Host {
   #lookup: Promise<void> | undefined;
   #lookedUpAt = LONG_AGO;
 
-  constructor(url: string, pool: Pool<Address>, context: AddressContext) {
+  /** `knownIps` are used until a lookup succeeds. */
+  constructor(url: string, pool: Pool<Address>, context: AddressContext, knownIps: readonly string[] = []) {
     this.url = url;
     this.#pool = pool;
     this.#context = context;
@@ -30,6 +33,7 @@ export class Host {
     if (resolve === undefined || /^[\d.]+$|^\[/.test(hostname)) return;
     this.placeholder = this.#addresses[0];
     this.#resolve = () => resolve(hostname);
+    if (knownIps.length > 0) this.#update(knownIps);
   }
 
   get isResolved(): boolean {
@@ -56,6 +60,7 @@ export class Host {
   /** Addresses that remain keep their place in the pool and their connections. */
   #update(ips: readonly string[]): void {
     if (ips.length === 0) throw new Error("the host name has no address");
+    this.ips = ips;
     const kept = this.#addresses.filter(({ target }) => ips.some((ip) => ip === target.ip));
     const removed = this.#addresses.filter((address) => !kept.includes(address));
     const newIps = [...new Set(ips)].filter((ip) => !kept.some(({ target }) => ip === target.ip));

@@ -20,6 +20,17 @@ export interface TransportSettings {
   readonly ca: Source | undefined;
 }
 
+/** What a transport has read from the token file and from DNS. A copy starts with it, because those sources may be unavailable by then. */
+export interface LearnedSettings {
+  readonly token: string | undefined;
+  readonly hosts: readonly { readonly url: string; readonly ips: readonly string[] }[];
+}
+
+/** Returns the settings with the contents of the CA file, which is read only once. Throws if the file cannot be used. */
+export function readCa({ nodes, token, ca }: TransportSettings): TransportSettings {
+  return { nodes, token, ca: ca && { text: createReader(ca)() } };
+}
+
 /** A client's connections to one cluster. Passes their events to the {@link Pool}, and acts on its decisions. */
 export class Transport implements AddressContext {
   readonly pool = new Pool<Address>();
@@ -28,21 +39,32 @@ export class Transport implements AddressContext {
   readonly clock: Clock;
   readonly #hosts: readonly Host[];
   #nextLookupAt = 0;
+  #learned: LearnedSettings | undefined;
 
   /** Throws if the CA file or the token file cannot be used. */
-  static create({ nodes, ca, token }: TransportSettings, clock: Clock, network?: Network): Transport {
-    const accessToken = new AccessToken(token && createReader(token));
+  static create({ nodes, ca, token }: TransportSettings, clock: Clock, network?: Network, learned?: LearnedSettings): Transport {
+    const accessToken = new AccessToken(token && createReader(token), learned?.token);
     network ??= ca === undefined && !IS_NODE ? createWebNetwork() : createNodeNetwork(ca && createReader(ca)());
-    return new Transport(nodes, network, accessToken, clock);
+    return new Transport(nodes, network, accessToken, clock, learned?.hosts);
   }
 
-  constructor(nodes: readonly string[], network: Network, token: AccessToken, clock: Clock) {
+  constructor(nodes: readonly string[], network: Network, token: AccessToken, clock: Clock, known: LearnedSettings["hosts"] = []) {
     this.network = network;
     this.token = token;
     this.clock = clock;
     // A random first host spreads the clients over the nodes.
     const first = Math.floor(Math.random() * nodes.length);
-    this.#hosts = [...nodes.slice(first), ...nodes.slice(0, first)].map((url) => new Host(url, this.pool, this));
+    const createHost = (url: string) => new Host(url, this.pool, this, known.find((host) => host.url === url)?.ips);
+    this.#hosts = [...nodes.slice(first), ...nodes.slice(0, first)].map(createHost);
+  }
+
+  /** The same object is returned until the token is reloaded or a lookup succeeds. */
+  get learned(): LearnedSettings {
+    const last = this.#learned;
+    const hasSameIps = (host: Host, index: number) => host.ips === last?.hosts[index]?.ips;
+    if (last !== undefined && last.token === this.token.value && this.#hosts.every(hasSameIps)) return last;
+    this.#learned = { token: this.token.value, hosts: this.#hosts.map(({ url, ips }) => ({ url, ips })) };
+    return this.#learned;
   }
 
   /** Sends a request. It waits only for the first DNS lookup of its host, because a lookup can take longer than a lock's TTL. */

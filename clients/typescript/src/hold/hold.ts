@@ -36,6 +36,8 @@ export type State =
   | { readonly kind: "failed"; readonly reason: string; readonly message: string }
   | { readonly kind: "released" };
 
+export type HeldState = Extract<State, { kind: "held" }>;
+
 /** A request that the caller must send. */
 export interface Attempt extends RequestSpec {
   /** The time at which the request is sent again. A later response is still accepted. */
@@ -104,6 +106,14 @@ export class Hold {
   #exitStatus: number | undefined;
   /** Whether a callback is using the locks. The release after a loss does not wait for its end, and must report a failure. */
   #isWorkRunning = false;
+  /** Whether another thread owns the hold, and sends its release. */
+  #isStandIn = false;
+  /** How many `held` responses have been applied. */
+  confirmationCount = 0;
+  /** Whether the hold was lost by the local clock, not by a response. */
+  hasMissedDeadline = false;
+  /** When the application's release takes effect, if it was deferred. */
+  releaseAt = NEVER;
   /** Whether the maximum hold has passed, and the work may still be running. No request is sent until {@link release}. */
   isLapsing = false;
   addressCount = 1;
@@ -131,6 +141,20 @@ export class Hold {
 
   get state(): State {
     return this.#state;
+  }
+
+  get spec(): HoldSpec {
+    return this.#spec;
+  }
+
+  /** The JSON encoding of the spec's fields. */
+  get fieldsJson(): string {
+    return `${this.#bodyPrefix}}`;
+  }
+
+  /** The time after which the locks must not be renewed. */
+  get renewUntil(): number {
+    return Math.min(this.#maxHoldEndsAt, this.releaseAt);
   }
 
   get shouldWait(): boolean {
@@ -179,6 +203,7 @@ export class Hold {
   checkDeadlines(now: number): void {
     if (this.#state.kind === "held") {
       if (now < this.#state.deadline) return;
+      this.hasMissedDeadline = true;
       this.isLapsing = this.#state.deadline === this.#maxHoldEndsAt;
       this.#end({ kind: "lost", reason: this.isLapsing ? "max_hold" : "expired", note: "" }, now);
     } else if (this.#state.kind === "waiting") {
@@ -187,6 +212,29 @@ export class Hold {
     } else if (now >= this.#clusterExpiryAt && (this.#hasAttemptedRelease || this.isLapsing) && !this.#current) {
       this.#finish();
     }
+  }
+
+  /** Starts a new hold as a copy of one that another thread has acquired. The copy only renews: it never sends a release. */
+  standIn(tokens: readonly bigint[], deadline: number): void {
+    // A renewal compares only the tokens.
+    const grants = tokens.map((token) => ({ name: "", mode: "exclusive", token })) as [Grant, ...Grant[]];
+    this.#isStandIn = true;
+    this.#token = grants[0].token;
+    this.#state = { kind: "held", grants, deadline };
+  }
+
+  /** Applies the deadline and the latest failure of this hold's stand-in. Must precede {@link checkDeadlines}, whose verdict is final. */
+  onStandbyRenewal(deadline: number, failure: NodeFailure | undefined, now: number): void {
+    if (this.#state.kind !== "held") return;
+    this.#state = { ...this.#state, deadline: Math.min(Math.max(deadline, this.#state.deadline), this.#maxHoldEndsAt) };
+    // The stand-in may have sent a request just now, so the release must be retried for a whole TTL.
+    this.#clusterExpiryAt = now + this.#spec.ttlMs;
+    this.failure = failure ?? this.failure;
+  }
+
+  /** Applies a loss that a node has reported to this hold's stand-in. It is the true cause even if the deadline has passed since. */
+  onStandbyLoss(reason: LossReason, note: string, now: number): void {
+    if (this.#state.kind === "held") this.#end({ kind: "lost", reason, note }, now);
   }
 
   startWork(): void {
@@ -384,6 +432,7 @@ export class Hold {
       return undefined;
     }
     this.#token = grants[0].token;
+    this.confirmationCount += 1;
     if (previous === undefined) this.#maxHoldEndsAt = now + (this.#spec.maxHoldMs ?? NEVER);
     this.#state = { kind: "held", grants, deadline: Math.min(Math.max(deadline, previous?.deadline ?? deadline), this.#maxHoldEndsAt) };
     this.#recordSuccess(request);
@@ -447,7 +496,7 @@ export class Hold {
     this.mayStart = true;
     this.#isReleasing = true;
     this.#failureCount = 0;
-    this.mayRemainOnCluster = needsRelease && this.#holdRequestCount > 0;
+    this.mayRemainOnCluster = needsRelease && this.#holdRequestCount > 0 && !this.#isStandIn;
     if (!this.mayRemainOnCluster) this.#finish();
   }
 

@@ -15,7 +15,7 @@ import {
   STARTING_HOLDS_MAX,
 } from "../selection/constants.js";
 import type { Response } from "../selection/verdict.js";
-import type { Attempt, Hold, State } from "./hold.js";
+import type { Attempt, HeldState, Hold, State } from "./hold.js";
 import { errorForState } from "./state-error.js";
 
 /** Maximum interval between clock checks. Timers stop during a suspend, so a long timer would detect an expiry late. */
@@ -53,6 +53,16 @@ export interface RenewerContext {
   readonly startSlots: Slots;
 }
 
+/** The connection to another thread that renews the same hold. */
+export interface Peer {
+  /** Applies the other thread's changes to the hold. Called before the hold's deadline is checked. */
+  receive(now: number): void;
+  /** Called after each step while the locks are held. The next step is due at `timerAt`. */
+  publish(state: HeldState, now: number, timerAt: number): void;
+  /** Called when the locks stop being held, before any of the application's code runs. */
+  end(): void;
+}
+
 export function createStartSlots(transport: Transport): Slots {
   return new Slots(() => (transport.pool.current.isConnected ? STARTING_HOLDS_MAX : PLAIN_STARTING_HOLDS_MAX));
 }
@@ -71,6 +81,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   #grantedAt = NEVER;
   readonly #hold: Hold;
   readonly #context: RenewerContext;
+  readonly #peer: Peer | undefined;
   readonly #onPageHide: (() => void) | undefined;
   #requests: Request<Attempt>[] = [];
   /** The address that sent the last response. */
@@ -96,11 +107,12 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   #finishListeners: (() => void)[] | undefined;
 
   /** `now` is the time at which the hold was created. */
-  constructor(hold: Hold, names: readonly string[], context: RenewerContext, now: number) {
+  constructor(hold: Hold, names: readonly string[], context: RenewerContext, now: number, peer?: Peer) {
     this.#hold = hold;
     this.#createdAt = now;
     this.names = names;
     this.#context = context;
+    this.#peer = peer;
     this.#reportWaitAt = hold.shouldWait ? now + REPORT_AFTER_MS : NEVER;
     this.settled = new Promise((resolve) => {
       this.#resolveSettled = resolve;
@@ -113,10 +125,9 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     this.#step(now);
   }
 
-  /** The current state. Checks the local deadline first. */
+  /** The current state. Checks the peer and the local deadline first. */
   get state(): State {
-    const { state } = this.#hold;
-    if (state.kind === "held" && this.#context.clock.now() >= state.deadline) this.#step();
+    if (this.#hold.state.kind === "held" && !this.#isStillHeld()) this.#step();
     return this.#hold.state;
   }
 
@@ -188,6 +199,12 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     this.#hold.release(now);
     this.#step(now);
     return confirmation;
+  }
+
+  /** Records that the application has released the locks with effect from `time`, so that the peer renews them no longer than that. */
+  deferRelease(time: number): void {
+    this.#hold.releaseAt = time;
+    this.#step();
   }
 
   startWork(): void {
@@ -265,9 +282,17 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     }
   }
 
-  /** Returns the time. An overdue timer means that the process was paused, or its event loop blocked. */
+  #isStillHeld(): boolean {
+    const now = this.#context.clock.now();
+    this.#peer?.receive(now);
+    const { state } = this.#hold;
+    return state.kind === "held" && now < state.deadline;
+  }
+
+  /** Returns the time, and applies the peer's changes. An overdue timer means that the process was paused, or its event loop blocked. */
   #readClock(): number {
     const now = this.#context.clock.now();
+    this.#peer?.receive(now);
     if (now > this.#timerAt + PAUSE_MS) {
       this.#timerAt = NEVER;
       this.#hold.onPause(now);
@@ -300,6 +325,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     }
     if (now >= this.#reportWaitAt) this.#reportWaitAt = this.#context.waitReporter.report(this) ? NEVER : now + REPORT_AFTER_MS;
     this.#schedule(now);
+    if (hold.state.kind === "held") this.#peer?.publish(hold.state, now, this.#timerAt);
   }
 
   #publishState(now: number): void {
@@ -314,6 +340,7 @@ export class Renewer implements Sender<Attempt>, SlotUser {
       this.#grantedAt = now;
       for (const name of this.names) this.#context.held.add(name, this);
     } else if (this.#publishedKind === "held") {
+      this.#peer?.end();
       for (const name of this.names) this.#context.held.remove(name, this);
       this.onEnd?.(state.kind === "released" ? this.#confirmation : undefined);
     }
