@@ -7,8 +7,8 @@ use crate::access_helpers::{CLUSTER_SECRET, access_grant, token_hash};
 use crate::log::*;
 
 /// The checksums that release 0.2.0 (6b07e0d) computes at levels 1 to 5, 0.3.0 (a850115) at level 6, 0.4.0 (42da7c9)
-/// at level 7, 0.5.0 (7a25ae3) at level 8, and 0.7.0 at level 9. If the generator changes, compute them again with
-/// those releases.
+/// at level 7, 0.5.0 (7a25ae3) at level 8, and 0.7.0 (48071fe) at level 9. If the generator changes, compute them
+/// again with those releases.
 const RELEASED_CHECKSUMS: [u32; 9] = [
     3_220_020_667,
     1_037_673_470,

@@ -1,11 +1,14 @@
 //! An unpacked archive of one release, and the clusters that run on it.
 
 use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
 use flate2::read::GzDecoder;
 use leasehold_local_cluster::{LocalCluster, LocalClusterOptions};
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::binary;
@@ -100,6 +103,16 @@ impl Nodes {
     pub(super) fn run_at(&self, id: u64, arguments: &[&str]) -> RunOutput {
         let secret = self.secret_file.iter().map(|path| ("LEASEHOLD_SECRET_FILE", path));
         run(self.command_at(id, arguments).envs(secret))
+    }
+
+    /// Calls the HTTP API of this node, and returns the whole response.
+    pub(super) fn post_at(&self, id: u64, path: &str, body: &Value) -> io::Result<String> {
+        let (address, body) = (&self.local.node(id).addresses.http, body.to_string());
+        let headers = format!("host: {address}\r\nconnection: close\r\ncontent-type: application/json");
+        let request = format!("POST {path} HTTP/1.1\r\n{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        let mut stream = TcpStream::connect(address)?;
+        stream.write_all(request.as_bytes())?;
+        io::read_to_string(stream)
     }
 }
 

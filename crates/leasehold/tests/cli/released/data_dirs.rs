@@ -1,9 +1,6 @@
 //! Starts this build on the data directories of a release, and takes them through an upgrade.
 
-use std::io::{self, Write as _};
-use std::net::TcpStream;
-
-use leasehold_state_machine::{LEVEL_MAX, LEVEL_SERVING_MIN, LEVEL_SETTINGS};
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_REPORTED_SUCCESS, LEVEL_SERVING_MIN, LEVEL_SETTINGS};
 use serde_json::{Value, json};
 
 use super::archive::{Archive, Nodes};
@@ -31,8 +28,9 @@ fn command_of(file: &str) -> (&'static [&'static str], &'static str) {
 }
 
 fn assert_recorded_outputs(archive: &Archive, nodes: &Nodes, id: u64, cluster: &str) {
-    // The response to the hold came from the HTTP API. `ls` shows the same grant.
-    let is_output = |file: &String| file.ends_with(".json") && file != "three-hold.json";
+    // These are responses of the HTTP API. `ls` shows the same grants.
+    let responses = ["three-hold.json", "three-mutex.json"];
+    let is_output = |file: &String| file.ends_with(".json") && !responses.contains(&file.as_str());
     let files: Vec<String> = archive.names(&format!("{cluster}-")).into_iter().filter(is_output).collect();
     assert!(files.contains(&format!("{cluster}-ls.json")), "{files:?}");
     for file in files {
@@ -46,7 +44,9 @@ fn assert_recorded_outputs(archive: &Archive, nodes: &Nodes, id: u64, cluster: &
         for lock in recorded.get_mut("locks").and_then(Value::as_array_mut).into_iter().flatten() {
             // These releases stored no difference between a success and a release without a result. Its time is still
             // compared, as `last_released_unix_ms`.
-            if let Some(last_success) = lock.get_mut("last_success_unix_ms") {
+            if archive.level < LEVEL_REPORTED_SUCCESS
+                && let Some(last_success) = lock.get_mut("last_success_unix_ms")
+            {
                 *last_success = Value::Null;
             }
         }
@@ -93,16 +93,6 @@ pub(super) fn locks_and_limits_are_kept(archive: &Archive) {
     assert!(token_of(&try_lock().expect_success().json()) > highest);
 }
 
-/// Returns the node's own response to a try-lock. A command would report the missing majority instead.
-fn post_hold(address: &str) -> io::Result<String> {
-    let body = r#"{"id": "9f8e7d6c5b4a39281706f5e4d3c2b1a7", "lock": "early"}"#;
-    let headers = format!("host: {address}\r\nconnection: close\r\ncontent-type: application/json");
-    let request = format!("POST /v1/hold HTTP/1.1\r\n{headers}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    let mut stream = TcpStream::connect(address)?;
-    stream.write_all(request.as_bytes())?;
-    io::read_to_string(stream)
-}
-
 pub(super) fn majority_serves_without_the_third_node(archive: &Archive) {
     let mut nodes = archive.prepare_cluster("three");
     let http = |nodes: &Nodes, id| nodes.local.node(id).addresses.http.clone();
@@ -110,7 +100,9 @@ pub(super) fn majority_serves_without_the_third_node(archive: &Archive) {
     nodes.start_node(2);
     if archive.level < LEVEL_SERVING_MIN {
         let reason = format!("the cluster is at format level {}", archive.level);
-        let response = || post_hold(&http(&nodes, 2)).unwrap_or_else(|error| error.to_string());
+        // A command would report the missing majority instead of the node's own response.
+        let hold = json!({ "id": "9f8e7d6c5b4a39281706f5e4d3c2b1a7", "lock": "early" });
+        let response = || nodes.post_at(2, "/v1/hold", &hold).unwrap_or_else(|error| error.to_string());
         eventually_with_message(response, || response().contains(&reason));
     }
     nodes.start_node(3);

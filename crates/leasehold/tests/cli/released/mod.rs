@@ -3,6 +3,7 @@
 mod archive;
 mod backups;
 mod data_dirs;
+mod handles;
 mod recorded;
 
 use std::collections::BTreeSet;
@@ -10,6 +11,7 @@ use std::collections::BTreeSet;
 use self::archive::Archive;
 use self::backups::backup_is_restored;
 use self::data_dirs::{locks_and_limits_are_kept, majority_serves_without_the_third_node, principals_are_kept};
+use self::handles::handle_renews_and_unlocks;
 
 /// Declares the tests of each release, from its commit and its format level.
 macro_rules! releases {
@@ -38,6 +40,7 @@ releases! {
     v0_4_0: "42da7c9" at 7, locks_and_limits_are_kept principals_are_kept backup_is_restored;
     v0_5_0: "7a25ae3" at 8, locks_and_limits_are_kept principals_are_kept backup_is_restored;
     v0_6_0: "3a26b97" at 8, locks_and_limits_are_kept principals_are_kept backup_is_restored;
+    v0_7_0: "48071fe" at 9, locks_and_limits_are_kept principals_are_kept backup_is_restored handle_renews_and_unlocks;
 }
 
 #[test]
