@@ -46,8 +46,6 @@ def _need(*programs: str) -> None:
 
 async def _go(client: Path, out: Path) -> list[str]:
     _need("go")
-    if not (client / "watch.go").exists():  # a released client without watches
-        (out / "watch.go").unlink()
     # The driver and the client may come from commits with different module paths.
     module = (await output("go", "list", "-m", cwd=client, GOTOOLCHAIN="local")).strip()
     await output(sys.executable, RENAME_GO_MODULE, module, out / "go.mod", *out.glob("*.go"))
@@ -80,8 +78,6 @@ async def _java(client: Path, out: Path, optimize: bool) -> list[str]:
     # In a scenario, a driver exits before the optimizing compiler pays off.
     quick = ["-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-XX:-UsePerfData"]
     sources = [*out.glob("*.java"), *client.rglob("*.java")]
-    if not any(client.rglob("Watch.java")):  # a released client without watches
-        sources.remove(out / "Watches.java")
     classpath = f"{out}:{out}/libraries/*"
     await output("javac", *(f"-J{flag}" for flag in quick), "-proc:none", "-encoding", "UTF-8", "-d", out, "-cp", classpath, *sources)
     return ["java", *([] if optimize else quick), "-Dsun.net.inetaddr.ttl=1", "-cp", classpath, "Driver"]

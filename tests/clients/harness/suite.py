@@ -18,10 +18,6 @@ from .cluster import Cluster
 from .driver import DriverProcess
 from .transcript import Transcript
 
-# Its drivers also compile with all older clients.
-RELEASED_DRIVERS_COMMIT = "6b07e0d"
-RELEASED_DRIVERS = "tests/clients/transport/drivers"
-
 
 @dataclass
 class Options:
@@ -56,7 +52,7 @@ class Suite:
             return [str(self.options.rust_driver)]
         if (language, released) not in self._commands:
             checkout = self._released_checkout() if released else self.options.checkout
-            drivers = checkout / RELEASED_DRIVERS if released else ROOT / DRIVERS
+            drivers = (checkout if released else ROOT) / DRIVERS
             self._commands[language, released] = asyncio.create_task(build(language, checkout, drivers, self.new_path(language)))
         return await self._commands[language, released]
 
@@ -93,10 +89,9 @@ class Suite:
         if self.options.released_clients is None:
             raise Skipped("--released-clients is not set")
         checkout = self.new_path("released")
-        for commit, path in (self.options.released_clients, "clients"), (RELEASED_DRIVERS_COMMIT, RELEASED_DRIVERS):
-            archive = subprocess.check_output(["git", "-C", ROOT, "archive", commit, path])
-            with tarfile.open(fileobj=io.BytesIO(archive)) as files:
-                files.extractall(checkout)
+        archive = subprocess.check_output(["git", "-C", ROOT, "archive", self.options.released_clients, "clients", DRIVERS])
+        with tarfile.open(fileobj=io.BytesIO(archive)) as files:
+            files.extractall(checkout)
         return checkout
 
     def _released_binary(self) -> Path:
