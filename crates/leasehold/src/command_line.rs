@@ -30,11 +30,10 @@ const LIST_VARIABLES: [&str; 4] =
     ["LEASEHOLD_ENDPOINTS", "LEASEHOLD_HTTP_ORIGINS", "LEASEHOLD_PEERS", "LEASEHOLD_TLS_NAMES"];
 
 /// Variables that hold paths. Unusual characters are allowed: a wrong path fails when it is opened.
-const PATH_VARIABLES: [&str; 9] = [
+const PATH_VARIABLES: [&str; 8] = [
     "LEASEHOLD_CONFIG",
     "LEASEHOLD_CONSOLE_PASSWORD_FILE",
     "LEASEHOLD_DATA_DIR",
-    "LEASEHOLD_RESTORE",
     "LEASEHOLD_SECRET_FILE",
     "LEASEHOLD_TLS_CERT",
     "LEASEHOLD_TLS_KEY",
@@ -121,15 +120,16 @@ pub(crate) fn parse() -> Result<CommandLine, CommandLineError> {
     match &mut line.subcommand {
         // The process that has started these has already warned.
         CliCommand::Reaper(_) | CliCommand::Launch(_) => {}
-        CliCommand::Serve(args) => args.sources.warnings.extend(misspelled_variable_warnings(&own_variables)),
-        _ => line.warnings.extend(misspelled_variable_warnings(&own_variables)),
+        CliCommand::Serve(args) => args.sources.warnings.extend(unknown_variable_warnings(&own_variables, args.check)),
+        _ => line.warnings.extend(unknown_variable_warnings(&own_variables, false)),
     }
     Ok(line)
 }
 
-/// Returns a warning for each variable that is unknown but closely resembles a known one. Builds the whole CLI
+/// Returns a warning for each variable that is unknown but closely resembles a known one. Other unknown variables may
+/// belong to a client library or to Kubernetes, so they are reported only if `reports_all` is set. Builds the whole CLI
 /// definition only for a variable that is not among `own_variables`.
-fn misspelled_variable_warnings(own_variables: &BTreeSet<String>) -> Vec<String> {
+fn unknown_variable_warnings(own_variables: &BTreeSet<String>, reports_all: bool) -> Vec<String> {
     let known = LazyCell::new(|| known_variables(&Cli::command()));
     let warning = |name: String| {
         let upper = name.to_uppercase().replace('-', "_");
@@ -137,8 +137,12 @@ fn misspelled_variable_warnings(own_variables: &BTreeSet<String>) -> Vec<String>
         if !is_candidate || own_variables.contains(&name) || known.contains(&name) {
             return None;
         }
-        let suggestion = nearest_by_name(&upper, 2, known.iter(), ToString::to_string)?;
-        Some(format!("ignoring unknown variable {name}: did you mean {suggestion}?"))
+        let advice = match nearest_by_name(&upper, 2, known.iter(), ToString::to_string) {
+            Some(suggestion) => format!("did you mean {suggestion}?"),
+            None if reports_all => "remove it, unless another program reads it".to_owned(),
+            None => return None,
+        };
+        Some(format!("ignoring unknown variable {name}: {advice}"))
     };
     std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()).filter_map(warning).collect()
 }

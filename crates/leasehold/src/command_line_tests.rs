@@ -65,7 +65,7 @@ fn endpoints_variable_is_stripped_of_quotes_and_whitespace() {
 fn every_variable_is_parsed_without_the_other_flags() {
     let mut names = BTreeSet::new();
     collect_variables(&Cli::command(), &mut names);
-    assert!(names.contains("LEASEHOLD_HOLDERS_STOPPED"), "{names:?}");
+    assert!(names.contains("LEASEHOLD_REHEARSE_FROM"), "{names:?}");
     let (root, mut variables) = (Cli::command(), Vec::new());
     let subcommands = root.get_subcommands().flat_map(|group| group.get_subcommands().chain([group]));
     let line: Vec<OsString> = subcommands.map(|subcommand| subcommand.get_name().into()).collect();

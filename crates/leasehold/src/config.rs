@@ -14,7 +14,6 @@ mod local_cluster;
 mod members;
 mod node_id;
 mod redis;
-mod removed;
 mod test_faults;
 mod tuning;
 
@@ -130,7 +129,7 @@ impl Settings {
         // `dev` has no TLS. Only a Dapr listener from the file can be on another address than loopback.
         file.insecure = Some(true);
         (file.secret_file, file.tls_cert, file.tls_key, file.plaintext) = (None, None, None, None);
-        (file.bootstrap_require_tokens, file.bootstrap_from, file.rehearse_from) = (None, None, None);
+        (file.bootstrap_require_tokens, file.rehearse_from) = (None, None);
         let args = ServeArgs {
             node_id: Some(NodeIdSetting::Number(1)),
             peers: peer.as_ref().map(|peer| format!("1={peer}")),
@@ -223,7 +222,6 @@ impl Settings {
             return Err(ConfigError::new("bootstrap-require-tokens", problem));
         }
         let rehearse_from = args.rehearse_from.or(file.rehearse_from);
-        warnings.extend(args.removed.check(file.bootstrap_from.is_some(), &data_dir)?);
         // Empty nodes may replace a lost cluster whose clients still hold locks, which only an operator can determine.
         // That is likely if other machines can connect.
         let bootstrap = args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || rehearse_from.is_some())

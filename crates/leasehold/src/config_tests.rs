@@ -53,21 +53,6 @@ fn only_a_node_on_loopback_forms_a_cluster_by_itself() {
 }
 
 #[test]
-fn removed_restore_settings_stop_an_empty_node() {
-    use crate::command_line::tests::parse_with_env;
-    let variables = ["BOOTSTRAP_FROM", "RESTORE", "GRACE_PERIOD", "HOLDERS_STOPPED"];
-    for variable in variables.map(|name| format!("LEASEHOLD_{name}")) {
-        let parsed = parse_with_env("serve --data-dir /data", &[(&variable, "1")]).unwrap();
-        let crate::cli::CliCommand::Serve(args) = parsed.subcommand else { panic!("serve") };
-        let error = Settings::load(*args).unwrap_err().to_string();
-        assert!(error.contains("no longer restores a cluster"), "{variable}: {error}");
-    }
-    let file = parse_toml("data-dir = '/data'\nbootstrap-from = '/missing'").unwrap();
-    let error = Settings::merge(parse_flags(&[]), file).unwrap_err().to_string();
-    assert!(error.starts_with("bootstrap-from: no longer restores a cluster"), "{error}");
-}
-
-#[test]
 fn flags_override_file_and_file_overrides_defaults() {
     let text = "listen = '1.1.1.1:1'\nhttp-listen = '1.1.1.1:2'\njoin = true\n[tuning]\nheartbeat = '70ms'";
     let mut line = MINIMAL_FLAGS.to_vec();

@@ -11,18 +11,15 @@ use toml::{Table, Value};
 const CONFIG_PATH_DEFAULT: &str = "/etc/leasehold/leasehold.toml";
 const VARIABLE_PREFIX: &str = "leasehold-";
 /// Settings whose values are copied. For all others, the bundle records only that they are set.
-const SAFE_SETTINGS: [&str; 33] = [
+const SAFE_SETTINGS: [&str; 30] = [
     "advertise",
     "bootstrap",
-    "bootstrap-from",
     "bootstrap-require-tokens",
     "cluster-size-file",
     "config",
     "data-dir",
     "discover",
     "endpoints",
-    "grace-period",
-    "holders-stopped",
     "http-listen",
     "insecure",
     "join",

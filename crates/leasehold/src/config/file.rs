@@ -35,8 +35,6 @@ pub(super) struct File {
     pub(super) advertise: Option<String>,
     #[serde(default, deserialize_with = "lenient::boolean")]
     pub(super) bootstrap: Option<bool>,
-    /// Stops an empty node, and is ignored on any other. To restore a cluster, run `cluster init --from`
-    pub(super) bootstrap_from: Option<PathBuf>,
     pub(super) rehearse_from: Option<PathBuf>,
     #[serde(default, deserialize_with = "lenient::boolean")]
     pub(super) bootstrap_require_tokens: Option<bool>,

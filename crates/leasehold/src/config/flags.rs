@@ -7,7 +7,6 @@ use leasehold_platform::settings::Secret;
 
 use super::encryption::EncryptionArgs;
 use super::node_id::NodeIdSetting;
-use super::removed::RemovedRestoreArgs;
 use crate::command_line::SettingSources;
 use crate::logging::LogFormat;
 
@@ -94,8 +93,6 @@ pub(crate) struct ServeArgs {
     /// (default: 0)
     #[arg(long, env = "LEASEHOLD_LEADER_PRIORITY", value_name = "NUMBER")]
     pub(super) leader_priority: Option<u32>,
-    #[command(flatten)]
-    pub(super) removed: RemovedRestoreArgs,
     /// Serve a Dapr lock store with this name to all apps, in the namespace "default"
     #[arg(long, env = "LEASEHOLD_DAPR_STORE", value_name = "NAME")]
     pub(super) dapr_store: Option<String>,

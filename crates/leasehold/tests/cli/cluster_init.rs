@@ -151,19 +151,3 @@ fn bad_backup_is_rejected_and_one_larger_than_a_message_is_restored() {
     let restored = Backup::parse(&cluster.run(["cluster", "backup"]).stdout).unwrap();
     assert!(restored.limit_overrides == backup.limit_overrides);
 }
-
-#[test]
-fn leftover_restore_setting_stops_only_an_empty_node() {
-    let mut original = Cluster::start();
-    let backup = save_backup(&original);
-    let (token, _) = original.acquire("a");
-    let leftovers = ["--restore", "/missing", "--holders-stopped", "--bootstrap-from", &backup];
-    original = original.restart(&leftovers);
-    assert_eq!(original.get_lock("a")["holders"][0]["token"], token);
-    let log = original.stop_all_and_read_logs(rustix::process::Signal::TERM).concat();
-    assert!(log.contains("bootstrap-from: ignored"), "{log}");
-    // Up to 0.6.0, this command validated a backup. It must not pass one that it has not read.
-    let mut check = leasehold();
-    check.args(["serve", "--bootstrap", "--restore", "/missing", "--check", "--data-dir"]);
-    assert_fails(run(check.arg(original.dir.path().join("empty"))), 64, "use --rehearse-from BACKUP --check");
-}

@@ -21,6 +21,29 @@ fn invalid_setting_error_names_setting() {
     assert_eq!((code, output.contains("/nonexistent.toml")), (64, true), "{output}");
 }
 
+/// An operator checks a node's settings with the new binary before an upgrade, to find those that were removed.
+#[test]
+fn serve_check_reports_unknown_flag_key_and_variable() {
+    let dir = tempfile::tempdir().unwrap();
+    let check = || {
+        let mut command = serve_command(dir.path());
+        command.arg("--check");
+        command
+    };
+    let (code, output) = exit_code_and_stderr(check().args(["--restore", "backup"]));
+    assert!(code == 64 && output.contains("'--restore'"), "{code}: {output}");
+
+    let config = dir.path().join("leasehold.toml");
+    std::fs::write(&config, "bootstrap-from = 'backup'\n").unwrap();
+    let (code, output) = exit_code_and_stderr(check().arg("--config").arg(&config));
+    assert!(code == 64 && output.contains("unknown field `bootstrap-from`"), "{code}: {output}");
+
+    let checked = check().env("LEASEHOLD_RESTORE", "backup").output().unwrap();
+    assert!(checked.status.success(), "{checked:?}");
+    let warnings = String::from_utf8(checked.stderr).unwrap();
+    assert!(warnings.contains("ignoring unknown variable LEASEHOLD_RESTORE: remove it"), "{warnings}");
+}
+
 #[test]
 fn bootstrap_settings_that_cannot_work_are_rejected() {
     let dir = tempfile::tempdir().unwrap();
