@@ -133,14 +133,14 @@ impl ClusterDir {
         let active = self.faults()?;
         let faults = change(&active)?;
         let processes: Vec<_> = self.ids().into_iter().filter_map(|id| Some((id, self.process(id)?))).collect();
-        let (followers, others): (Vec<_>, Vec<_>) = processes.into_iter().partition(|(id, process)| {
+        // A node reads its faults from the path that it was started with.
+        let (followers, moved): (Vec<_>, Vec<_>) = processes.into_iter().partition(|(id, process)| {
             process.has_flag(node_faults::FLAG, &node_faults::path(&self.path, *id).to_string_lossy())
         });
-        let deaf = others.into_iter().find(|(id, _)| self.state(*id) != State::Exited);
-        if let Some((id, _)) = deaf.filter(|_| faults != active) {
+        let moved = moved.into_iter().find(|(id, _)| self.state(*id) != State::Exited);
+        if let Some((id, _)) = moved.filter(|_| faults != active) {
             return Err(failure(format!(
-                "node {id} runs an older version, or its directory was moved, so it would ignore this; with a current \
-                 build as LEASEHOLD_BIN, run: cluster.sh restart {id}"
+                "node {id} would ignore this, because its directory was moved; run: cluster.sh restart {id}"
             )));
         }
         let enforce = async {

@@ -1,8 +1,6 @@
 //! Starts, stops and freezes the nodes of a directory. Each operation returns once it is in effect.
 
-use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use std::time::Duration;
 use std::{fs, io};
 
@@ -57,7 +55,7 @@ impl ClusterDir {
             }
         } else {
             self.apply_env_variables()?;
-            self.start(&down, self.can_enforce_faults()?).await?;
+            self.start(&down).await?;
         }
         self.record("up", &self.ids())
     }
@@ -67,9 +65,8 @@ impl ClusterDir {
         let _lock = self.lock().await?;
         self.reload_settings()?;
         self.apply_env_variables()?;
-        let can_enforce_faults = self.can_enforce_faults()?;
         self.terminate(ids).await?;
-        self.start(ids, can_enforce_faults).await?;
+        self.start(ids).await?;
         self.record_for("restart", ids)
     }
 
@@ -85,7 +82,7 @@ impl ClusterDir {
         if down.is_empty() {
             return Ok(());
         }
-        current.start(&down, current.can_enforce_faults()?).await?;
+        current.start(&down).await?;
         self.record_for("restart", &down)
     }
 
@@ -219,21 +216,6 @@ impl ClusterDir {
         self.settings.secret_file().map(|file| LocalSecret::prepare(&file, &self.path)).transpose().map(drop)
     }
 
-    /// The nodes may run an older release, as in the rehearsal of an upgrade. It would ignore an active fault.
-    fn can_enforce_faults(&self) -> Result<bool, Failure> {
-        let program = self.settings.program()?;
-        let mut help = Command::new(&program);
-        help.args(["serve", node_faults::FLAG, "none", "--help"]).stdout(Stdio::null()).stderr(Stdio::null());
-        let is_current = help.status().map_err(|error| cannot_run(&program, &error))?.success();
-        if !is_current && !self.faults()?.list().is_empty() {
-            let program = program.display();
-            return Err(failure(format!(
-                "{program} is too old for faults: run cluster.sh heal first, or use a current build"
-            )));
-        }
-        Ok(is_current)
-    }
-
     /// Stops all at once, because a node that waits for the others must not hold this up.
     async fn terminate(&self, ids: &[u64]) -> Result<(), Failure> {
         let processes = self.processes(ids);
@@ -253,24 +235,18 @@ impl ClusterDir {
     ///
     /// A mistake must not be remembered. So the ports are saved only if they are free, and the variables only once the
     /// nodes have accepted them.
-    async fn start(&self, ids: &[u64], can_enforce_faults: bool) -> Result<(), Failure> {
+    async fn start(&self, ids: &[u64]) -> Result<(), Failure> {
         let (program, addresses, mut nodes) = (self.settings.program()?, self.addresses(), self.prepare(ids)?);
         self.settings.save_layout(&self.path)?;
         node_faults::publish(&self.path, &addresses, &self.faults()?)?;
         let mut started = Vec::new();
         for node in &mut nodes {
             node.peers = peer_list((1..).zip(addresses.iter().map(|node| &node.peer)));
-            if can_enforce_faults {
-                node.enable_faults(&self.path);
-            }
+            node.enable_faults(&self.path);
             let child = node.command().and_then(|mut command| {
                 // A process group keeps Ctrl-C from the node. But if the node is frozen when this process exits, the
                 // kernel resumes that orphaned group. A session prevents both, and only the node itself can start one.
-                if can_enforce_faults {
-                    command.arg(DETACH_FLAG)
-                } else {
-                    command.process_group(0)
-                };
+                command.arg(DETACH_FLAG);
                 self.settings.apply_to_node(&mut command);
                 command.spawn()
             });

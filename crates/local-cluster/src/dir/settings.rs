@@ -47,20 +47,17 @@ impl Settings {
         Ok(Self { node_count, first_port: CLIENT_PORT_DEFAULT, variables: BTreeMap::new() })
     }
 
-    /// Returns `None` if `dir` has no cluster. The script of 0.6.0 recorded only the number of nodes. The port then
-    /// comes from a node's log, and the rest from the environment, until the next start records both.
+    /// Returns `None` if `dir` has no cluster.
     pub(super) fn load(dir: &Path) -> Result<Option<Self>, Failure> {
         let malformed =
             |name: &str| failure(format!("{} is damaged: repair it, or start anew", dir.join(name).display()));
         let Some(count) = files::read(&dir.join("nodes"))? else { return Ok(None) };
         let mut settings = Self::new(Some(count.trim().parse().map_err(|_| malformed("nodes"))?))?;
-        let port = match files::read(&dir.join("port"))? {
-            Some(port) => Some(port.trim().parse().map_err(|_| malformed("port"))?),
-            None => logged_client_port(&files::read(&dir.join("node-1.log"))?.unwrap_or_default()),
-        };
-        settings.set_first_port(port.map_or_else(port_from_env, |port| Ok(Some(port)))?)?;
+        let port = files::read(&dir.join("port"))?.and_then(|port| port.trim().parse().ok());
+        settings.set_first_port(Some(port.ok_or_else(|| malformed("port"))?))?;
         match files::read(&dir.join("variables"))? {
             Some(text) => settings.variables = serde_json::from_str(&text).map_err(|_| malformed("variables"))?,
+            // The first start is still running, or has failed.
             None => settings.apply_env_variables()?,
         }
         Ok(Some(settings))
@@ -198,10 +195,4 @@ pub(super) fn port_from_env() -> Result<Option<u16>, Failure> {
     let text = text.to_string_lossy();
     let invalid = |_| Failure::usage(format!("{PORT_VARIABLE}: {text:?} is not a port: use a number such as 7400"));
     text.trim().parse().map(Some).map_err(invalid)
-}
-
-/// Returns the first address in the last "node started" line, which is that for clients in both log formats.
-fn logged_client_port(log: &str) -> Option<u16> {
-    let line = log.lines().rfind(|line| line.contains("node started"))?;
-    line.split_once("127.0.0.1:")?.1.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }

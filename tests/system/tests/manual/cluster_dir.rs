@@ -47,21 +47,6 @@ fn directory_remembers_ports_and_settings_under_any_spelling() -> Result<()> {
     Ok(())
 }
 
-#[test]
-fn directory_with_only_its_size_and_logs_still_opens() -> Result<()> {
-    let script = ClusterScript::new()?;
-    script.run_ok(&["up"])?;
-    await_all_nodes(&script)?;
-    script.run_ok(&["down"])?;
-    // This is what the script of 0.6.0 has left.
-    let dir = script.dir.path().join("c");
-    ["port", "variables", "journal", "lock"].iter().try_for_each(|name| fs::remove_file(dir.join(name)))?;
-    fs::write(dir.join("faults"), "isolate 3\ndelay 1 5\n")?;
-    run_elsewhere(&script, "c", "up")?;
-    new_token(&script, 1)?;
-    ensure_cut_off(&script, 3)
-}
-
 /// In the launcher's session, the kernel would resume a node that is frozen when the launcher exits.
 #[test]
 fn node_has_a_session_of_its_own() -> Result<()> {

@@ -75,28 +75,6 @@ fn isolation_outlasts_restart_and_wipe_until_heal() -> Result<()> {
     Ok(())
 }
 
-/// With `LEASEHOLD_OLD_BIN`, this uses a real release that lacks `--test-faults`.
-#[test]
-fn directory_of_older_binary_can_be_partitioned_once_its_nodes_are_restarted() -> Result<()> {
-    let mut script = ClusterScript::new()?;
-    script.binary = std::env::var_os("LEASEHOLD_OLD_BIN").map_or(script.binary.clone(), Into::into);
-    script.wrap_binary(r#"case "$*" in *--test-faults*) exit 64 ;; esac"#)?;
-    script.run_ok(&["up"])?;
-    let before = new_token(&script, 1)?;
-    ensure_fails(&script, "isolate 1", 1, "node 1 runs an older version")?;
-    let old = std::mem::replace(&mut script.binary, leasehold_binary()?.to_owned());
-    for node in ["1", "2", "3"] {
-        ensure_fails(&script, "isolate 1", 1, &format!("run: cluster.sh restart {node}"))?;
-        script.run_ok(&["restart", node])?;
-    }
-    await_all_nodes(&script)?;
-    script.run_ok(&["isolate", "1"])?;
-    ensure_cut_off(&script, 1)?;
-    ensure!(new_token(&script, 2)? > before);
-    script.binary = old;
-    ensure_fails(&script, "restart 1", 1, "run cluster.sh heal first")
-}
-
 #[test]
 fn cut_affects_one_link_and_isolated_group_stays_connected() -> Result<()> {
     let script = ClusterScript::new()?;
