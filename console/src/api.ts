@@ -202,8 +202,7 @@ export interface Cluster {
   advice?: string | null;
   nodes: Node[];
   redis_rejections?: RedisRejections;
-  /** Absent if a proxy sent the request to a node of 0.6.0. */
-  console?: ConsoleStatus;
+  console: ConsoleStatus;
 }
 
 export interface ConsoleStatus {

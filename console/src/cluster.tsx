@@ -20,7 +20,7 @@ const isSick = (node: Node) => node.up && node.catching_up === null && (!!node.p
 /** Whether the node that serves the page has stopped responding or reports an error, so that nothing that it reported can be relied on. */
 export const isVoid = ({ data, error }: Poll<Cluster>) => !!data && !!error;
 
-const servingNodeName = (cluster: Cluster | undefined) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
+const servingNodeName = (cluster: Cluster | undefined) => (cluster ? `Node ${cluster.console.node_id}` : "The node");
 
 function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
   if (data && error === UNREACHABLE_MESSAGE) return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
@@ -80,7 +80,7 @@ export function OutageBanner({ cluster: { data, error } }: { cluster: Poll<Clust
           {error !== UNREACHABLE_MESSAGE && `The last request failed: ${error}. `}
           Everything below is out of date. The other nodes may still be working: open the console on one of them, or run{" "}
           <code>leasehold cluster status</code>.{" "}
-          <OtherNodeLinks nodes={data.nodes.filter((node) => node.up && node.id !== data.console?.node_id)} />
+          <OtherNodeLinks nodes={data.nodes.filter((node) => node.up && node.id !== data.console.node_id)} />
         </p>
       </section>
     );
@@ -106,7 +106,7 @@ export function Health({ cluster }: { cluster: Poll<Cluster> }) {
     <div class={`health ${tone}`}>
       <a href={href({ view: "cluster", lock: "" })}>
         {cluster.data?.nodes.map((node) =>
-          isVoid(cluster) && node.id !== cluster.data?.console?.node_id ? (
+          isVoid(cluster) && node.id !== cluster.data?.console.node_id ? (
             <i key={node.id} class="unknown" title={`node ${node.id}: unknown`}>
               {node.id}
             </i>
@@ -196,7 +196,7 @@ function UnknownNodes({ cluster }: { cluster: Cluster }) {
     <li key={id} class="card">
       <header>
         <h3>Node {id}</h3>
-        <span class="badge">{id === cluster.console?.node_id ? "unreachable" : "unknown"}</span>
+        <span class="badge">{id === cluster.console.node_id ? "unreachable" : "unknown"}</span>
       </header>
       <Details of={{ Address: address }} />
     </li>

@@ -30,7 +30,7 @@ export function SignInForm({ reason }: { reason: string }) {
 /** Shows who is signed in, with a button to sign out. */
 export function Account({ cluster }: { cluster: Cluster | undefined }) {
   if (!readCredential.use()) return null;
-  const principal = cluster?.console?.principal;
+  const principal = cluster?.console.principal;
   const signOut = () => {
     readCredential.save("");
     // Reload without the fragment, to discard all loaded data and the names in the URL.

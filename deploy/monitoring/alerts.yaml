@@ -251,12 +251,10 @@ groups:
           runbook: docs/runbook.md#lock-alerts
       - alert: LeaseholdLockNoSuccess
         # Only while the job still starts: otherwise LeaseholdLockNotRun fires.
-        # A run of unknown outcome satisfies the threshold. Nodes up to 0.6.0 report it as a success.
+        # A run of unknown outcome satisfies the threshold.
         expr: |
           time() - max by (cluster, namespace, lock) (
-            leasehold_tracked_last_nonfailure_timestamp_seconds
-              or leasehold_tracked_last_success_timestamp_seconds > 0
-              or leasehold_tracked_since_timestamp_seconds and leasehold_tracked_last_success_timestamp_seconds
+            leasehold_tracked_last_nonfailure_timestamp_seconds or leasehold_tracked_since_timestamp_seconds
           ) > max by (cluster, namespace, lock) (leasehold_tracked_expect_every_seconds)
           and time() - max by (cluster, namespace, lock) (leasehold_tracked_last_grant_timestamp_seconds)
             <= max by (cluster, namespace, lock) (leasehold_tracked_expect_every_seconds)

@@ -34,19 +34,19 @@ tests:
               summary: "job in n has not been acquired for 8m 0s"
               action: "Check the job's scheduler and `leasehold history`. If the job is retired, run `leasehold untrack`."
               runbook: docs/runbook.md#lock-alerts
-  - name: a failing job fires until it succeeds, unless it is skipped, reports no outcome, or its nodes are older
+  - name: a failing job fires until it succeeds, unless it is skipped or reports no outcome
     interval: 1m
     input_series:
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0+60x20'}
-      - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0x4 300x9 900x5'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '_x5 300x9 900x5'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '360x20'}
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '0+60x20'}
-      - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '0x14 900x5'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '_x15 900x5'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '240x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="new"}', values: '360x20'}
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '60x20'}
-      - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '60x20'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '60x20'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '0x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="skipped"}', values: '360x20'}
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '0+60x20'}
@@ -54,9 +54,6 @@ tests:
       - {series: 'leasehold_tracked_last_success_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '0x20'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '0x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="unknown"}', values: '360x20'}
-      - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '0+60x20'}
-      - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '0x20'}
-      - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="old"}', values: '360x20'}
     alert_rule_test:
       - {eval_time: 10m, alertname: LeaseholdLockNoSuccess}
       - eval_time: 13m
@@ -140,9 +137,11 @@ tests:
     interval: 1m
     input_series:
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0x9 600 stale _x2 600x8'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0x9 600 stale _x2 600x8'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0x10 stale _x2 0x8'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '660x10 stale _x2 660x8'}
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="2",namespace="n",lock="job"}', values: '0x9 600 stale _x6 600x8'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="2",namespace="n",lock="job"}', values: '0x9 600 stale _x6 600x8'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="2",namespace="n",lock="job"}', values: '0x10 stale _x6 0x8'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="2",namespace="n",lock="job"}', values: '660x10 stale _x6 660x8'}
     promql_expr_test:
@@ -151,7 +150,9 @@ tests:
     interval: 1m
     input_series:
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0+60x20'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '0+60x20'}
       - {series: 'leasehold_tracked_last_grant_timestamp_seconds{cluster="c",instance="2",namespace="n",lock="job"}', values: '0x20'}
+      - {series: 'leasehold_tracked_last_nonfailure_timestamp_seconds{cluster="c",instance="2",namespace="n",lock="job"}', values: '0x20'}
       - {series: 'leasehold_tracked_since_timestamp_seconds{cluster="c",instance="3",namespace="n",lock="job"}', values: '0x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="1",namespace="n",lock="job"}', values: '360x20'}
       - {series: 'leasehold_tracked_expect_every_seconds{cluster="c",instance="2",namespace="n",lock="job"}', values: '360x20'}

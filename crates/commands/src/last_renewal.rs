@@ -9,11 +9,9 @@ const HOLDERS_MAX: usize = 10;
 
 /// Returns one line for each holder whose last renewal is known, starting with the oldest renewal.
 pub(super) fn describe_holders(holders: &[Holder]) -> Vec<String> {
-    // A node of 0.6.0 reports no TTL.
-    let reported = holders.iter().filter(|holder| holder.ttl_ms > 0);
     // More than the TTL is left after a renewal with a shorter TTL, whose time is then unknown.
     let mut estimates: Vec<_> =
-        reported.filter_map(|holder| Some((holder.ttl_ms.checked_sub(holder.left_ms)?, holder))).collect();
+        holders.iter().filter_map(|holder| Some((holder.ttl_ms.checked_sub(holder.left_ms)?, holder))).collect();
     estimates.sort_by_key(|(age_ms, ..)| Reverse(*age_ms));
     let shown = estimates.iter().take(HOLDERS_MAX);
     let mut lines: Vec<_> = shown.map(|(age_ms, holder)| describe(holder, *age_ms)).collect();
@@ -57,11 +55,6 @@ mod tests {
         assert!(lines([4], true)[0].ends_with("26s ago (TTL 30s) and seems to have stopped: it expires in 4s"));
         assert_eq!(lines([27], false), ["pod-1 has never renewed its lease (TTL 30s), which expires in 27s"]);
         assert_eq!(lines([31], true), [""; 0]);
-    }
-
-    #[test]
-    fn holder_without_ttl_is_not_described() {
-        assert_eq!(describe_holders(&[Holder::default()]), [""; 0]);
     }
 
     #[test]

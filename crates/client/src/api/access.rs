@@ -11,10 +11,9 @@ use leasehold_proto::v1::{
 };
 use tonic::Code;
 
-use super::cluster::{CallKind, call_with_failover, default_if_unsupported};
+use super::cluster::{CallKind, call_with_failover};
 use crate::connection::backoff::Backoff;
 use crate::connection::error_messages::is_from_node;
-use crate::connection::transport::OLDER_VERSION_MESSAGE;
 use crate::error::Error;
 use crate::options::ClientOptions;
 use crate::runtime::sleep;
@@ -58,11 +57,11 @@ pub async fn principal_locks(options: &ClientOptions, principal: &str) -> Result
     }
 }
 
-/// Returns the namespaces in which Redis clients can lock without a password. Older nodes report none.
+/// Returns the namespaces in which Redis clients can lock without a password.
 pub async fn passwordless_namespaces(options: &ClientOptions) -> Result<Vec<String>, Error> {
     let call =
         |channel| async { AccessServiceClient::new(channel).list_passwordless(ListPasswordlessRequest {}).await };
-    Ok(default_if_unsupported(call_with_failover(options, CallKind::Read, call).await)?.namespaces)
+    Ok(call_with_failover(options, CallKind::Read, call).await?.namespaces)
 }
 
 /// Changes access rights, and returns the resulting entry, if any. If the outcome is unknown,
@@ -70,7 +69,7 @@ pub async fn passwordless_namespaces(options: &ClientOptions) -> Result<Vec<Stri
 ///
 /// From format level 9 on, an attempt that the network delays cannot undo a later change.
 pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Option<AccessEntry>, Error> {
-    let mut request = ChangeAccessRequest { change: Some(change), version: access_version(options).await? };
+    let mut request = ChangeAccessRequest { change: Some(change), version: Some(access_version(options).await?) };
     let (mut backoff, mut retries) = (Backoff::new(), 0);
     loop {
         let is_response_missing = AtomicBool::new(false);
@@ -90,31 +89,28 @@ pub async fn change_access(options: &ClientOptions, change: Change) -> Result<Op
         };
         sleep(backoff.next_delay()).await;
         match access_version(options).await {
-            Ok(version @ Some(_)) if version != request.version => request.version = version,
+            Ok(version) if Some(version) != request.version => request.version = Some(version),
             _ => return Err(rejection),
         }
         retries += 1;
     }
 }
 
-/// Returns the version that a change must name, or `None` if only older nodes respond.
-async fn access_version(options: &ClientOptions) -> Result<Option<u64>, Error> {
+/// Returns the version that a change must name.
+async fn access_version(options: &ClientOptions) -> Result<u64, Error> {
     let call = |channel| async {
         match AccessServiceClient::new(channel).get_version(GetAccessVersionRequest {}).await {
-            Ok(response) => Ok(response.map(|response| Some(response.version))),
+            Ok(response) => Ok(response.map(|response| response.version)),
             // Send the change anyway, so that the audit log records what was denied.
             Err(status)
                 if is_from_node(&status) && matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) =>
             {
-                Ok(tonic::Response::new(Some(UNUSED_VERSION)))
+                Ok(tonic::Response::new(UNUSED_VERSION))
             }
             Err(status) => Err(status),
         }
     };
-    match call_with_failover(options, CallKind::Read, call).await {
-        Err(Error::Unavailable { message }) if message.contains(OLDER_VERSION_MESSAGE) => Ok(None),
-        result => result,
-    }
+    call_with_failover(options, CallKind::Read, call).await
 }
 
 fn is_failed_precondition(error: &Error) -> bool {

@@ -5,7 +5,7 @@ use leasehold_proto::v1::{
     TopRequest, TopResponse,
 };
 
-use super::cluster::{CallKind, ClusterClient, call_cluster_service, default_if_unsupported};
+use super::cluster::{CallKind, ClusterClient, call_cluster_service};
 use crate::error::Error;
 use crate::options::ClientOptions;
 
@@ -22,11 +22,11 @@ pub async fn tracked_locks(
 }
 
 /// Returns the opaque labels that `/metrics` shows in place of the names in `namespace`, or in all namespaces that the
-/// client may read. There are none if tokens are not required, or the nodes are too old to hide names.
+/// client may read. There are none if tokens are not required.
 pub async fn metrics_labels(options: &ClientOptions, namespace: Option<&str>) -> Result<Vec<MetricsLabel>, Error> {
     let request = &ListMetricsLabelsRequest { namespace: namespace.unwrap_or_default().to_owned() };
     let call = |mut node: ClusterClient| async move { node.list_metrics_labels(request.clone()).await };
-    Ok(default_if_unsupported(call_cluster_service(options, CallKind::Read, call).await)?.labels)
+    Ok(call_cluster_service(options, CallKind::Read, call).await?.labels)
 }
 
 /// Returns where each node's time went in the last 10 to 20 s.

@@ -197,16 +197,6 @@ pub(super) enum CallKind {
     Init,
 }
 
-/// Returns an empty response if the nodes that responded are too old for the call.
-pub(super) fn default_if_unsupported<T: Default>(result: Result<T, Error>) -> Result<T, Error> {
-    match result {
-        Err(error @ Error::Unavailable { .. }) if error.to_string().contains(transport::OLDER_VERSION_MESSAGE) => {
-            Ok(T::default())
-        }
-        result => result,
-    }
-}
-
 pub(super) async fn call_cluster_service<T, F: Future<Output = RpcResult<T>>>(
     options: &ClientOptions,
     kind: CallKind,

@@ -26,7 +26,7 @@ pub struct RestoreRequest {
 
 /// Forms a cluster from nodes that are all empty. Pass `restore` unless the cluster has never served. Endpoints are tried
 /// in turn. After [`Error::Unavailable`], the cluster may have been formed: repeat the call, which then reports that it
-/// changed nothing. Older nodes do not support this call.
+/// changed nothing.
 pub async fn init_cluster(options: &ClientOptions, restore: Option<&RestoreRequest>) -> Result<InitResponse, Error> {
     let call = |mut node: ClusterClient| {
         let messages = tokio_stream::iter(to_messages(restore));

@@ -181,7 +181,7 @@ fn next_frame_len(operations: &[Operation]) -> usize {
     operations.iter().take_while(fits).count().max(1)
 }
 
-pub(crate) const OLDER_VERSION_MESSAGE: &str =
+const OLDER_VERSION_MESSAGE: &str =
     "the node runs an older version of Leasehold, which does not support this call; nothing was done";
 
 #[cfg(test)]

@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn backup_keeps_the_settings_of_nodes_in_a_newer_format() {
+    fn backup_keeps_the_settings_of_nodes() {
         let mut backup = sample_backup();
         backup.settings.extend([Setting::MetricsKey([7; 32]), Setting::DaprAppIdRequired]);
         let text = backup.to_text();
@@ -245,10 +245,10 @@ mod tests {
     }
 
     #[test]
-    fn backup_without_settings_has_the_format_of_0_6_0() {
+    fn backup_without_settings_has_no_section_for_them() {
         let backup = Backup { settings: Vec::new(), pattern_states: Vec::new(), ..sample_backup() };
         let text = backup.to_text();
-        assert!(text.contains("format = 3") && !text.contains("settings"), "{text}");
+        assert!(!text.contains("settings"), "{text}");
         assert_eq!(Backup::parse(&text), Ok(backup));
     }
 
@@ -265,7 +265,7 @@ mod tests {
             let content = content.rsplit_once(CHECKSUM_PREFIX).unwrap().0.to_owned();
             format!("{content}{CHECKSUM_PREFIX}{:08x}\n", crc32fast::hash(content.as_bytes()))
         };
-        let newer = signed(text.replace("format = 3", "format = 5\nmore = []"));
+        let newer = signed(text.replace("format = 4", "format = 5\nmore = []"));
         assert_eq!(other(&newer), BackupError::UnsupportedVersion { found: 5 });
         let wrong = signed(text.replace("leases_max = 77", "leases_max = 0"));
         assert!(matches!(other(&wrong), BackupError::Malformed(why) if why.contains("leases_max is 0")));

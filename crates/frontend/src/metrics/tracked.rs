@@ -36,7 +36,6 @@ const LOCK_METRICS: [LockMetric; 14] = [
         "Unix time of a tracked lock's last release, if any",
         |view| view.history.last_released_unix_ms.map(seconds),
     ),
-    // Always present, so that an alert can distinguish a job without a success from a node of an older build.
     (
         "leasehold_tracked_last_success_timestamp_seconds",
         "Unix time of a tracked lock's last release with the exit status 0, or 0",

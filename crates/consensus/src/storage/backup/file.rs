@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use leasehold_state_machine::{
-    AccessEntry, LEVEL_SETTINGS, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove, ReplacedCluster, Role,
-    Setting, TokenHash, TrackedPattern,
+    AccessEntry, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove, ReplacedCluster, Role, Setting,
+    TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
 
@@ -14,8 +14,6 @@ pub(super) const HEADER_PREFIX: &str = "# Backup of a Leasehold cluster";
 pub(super) const CHECKSUM_PREFIX: &str = "\n# Checksum ";
 /// The format version. Increment it for each new section, which an older build would not restore.
 pub(super) const FORMAT: u32 = 4;
-/// The version of a backup without the settings of format level 9, so that 0.6.0 can restore it.
-const FORMAT_WITHOUT_NODE_SETTINGS: u32 = 3;
 
 /// The TOML document between the header line and the checksum line.
 #[derive(Debug, Serialize, Deserialize)]
@@ -116,9 +114,8 @@ impl Backup {
         // backup then contacts these addresses too.
         let elsewhere = ReplacedCluster { cluster: self.cluster, addresses: self.other_addresses.clone() };
         let elsewhere = Some(elsewhere).filter(|elsewhere| !elsewhere.addresses.is_empty());
-        let has_node_settings = self.settings.iter().any(|setting| setting.required_level() > LEVEL_SETTINGS);
         let content = BackupFile {
-            format: if has_node_settings { FORMAT } else { FORMAT_WITHOUT_NODE_SETTINGS },
+            format: FORMAT,
             redis_moves: self.redis_moves.clone(),
             cluster: self.cluster.to_string(),
             created_at: self.format_created_at(),

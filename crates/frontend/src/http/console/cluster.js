@@ -9,7 +9,7 @@ import { formatNumber, pluralize } from "./words.js";
 const outageReason = ({ unavailable_reason: reason, leader }) => reason ?? (leader === null ? "no leader" : undefined);
 const isSick = (node) => node.up && node.catching_up === null && (!!node.problem || node.differs_at !== null);
 export const isVoid = ({ data, error }) => !!data && !!error;
-const servingNodeName = (cluster) => (cluster?.console ? `Node ${cluster.console.node_id}` : "The node");
+const servingNodeName = (cluster) => (cluster ? `Node ${cluster.console.node_id}` : "The node");
 function summarizeHealth({ data, error }) {
  if (data && error === UNREACHABLE_MESSAGE)
   return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
@@ -61,7 +61,7 @@ export function OutageBanner({ cluster: { data, error } }) {
     h("code", null, "leasehold cluster status"),
     ".",
     " ",
-    h(OtherNodeLinks, { nodes: data.nodes.filter((node) => node.up && node.id !== data.console?.node_id) }))));
+    h(OtherNodeLinks, { nodes: data.nodes.filter((node) => node.up && node.id !== data.console.node_id) }))));
  const reason = data && outageReason(data);
  if (!reason)
   return null;
@@ -78,7 +78,7 @@ export function Health({ cluster }) {
  const { tone, text } = summarizeHealth(cluster);
  return (h("div", { class: `health ${tone}` },
   h("a", { href: href({ view: "cluster", lock: "" }) },
-   cluster.data?.nodes.map((node) => isVoid(cluster) && node.id !== cluster.data?.console?.node_id ? (h("i", { key: node.id, class: "unknown", title: `node ${node.id}: unknown` }, node.id)) : (h(NodeBadge, { key: node.id, node: isVoid(cluster) ? { ...node, up: false } : node }))),
+   cluster.data?.nodes.map((node) => isVoid(cluster) && node.id !== cluster.data?.console.node_id ? (h("i", { key: node.id, class: "unknown", title: `node ${node.id}: unknown` }, node.id)) : (h(NodeBadge, { key: node.id, node: isVoid(cluster) ? { ...node, up: false } : node }))),
    h("span", { role: "status" }, text)),
   !!cluster.data?.redis_rejections?.entries.length && (h("a", { class: "elsewhere warn", href: href({ view: "cluster", lock: "" }) }, "Redis commands rejected"))));
 }
@@ -139,7 +139,7 @@ function UnknownNodes({ cluster }) {
    h("h3", null,
     "Node ",
     id),
-   h("span", { class: "badge" }, id === cluster.console?.node_id ? "unreachable" : "unknown")),
+   h("span", { class: "badge" }, id === cluster.console.node_id ? "unreachable" : "unknown")),
   h(Details, { of: { Address: address } })));
  return h("ol", { class: "nodes" }, cluster.nodes.map(card));
 }

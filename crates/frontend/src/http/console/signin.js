@@ -22,7 +22,7 @@ export function SignInForm({ reason }) {
 export function Account({ cluster }) {
  if (!readCredential.use())
   return null;
- const principal = cluster?.console?.principal;
+ const principal = cluster?.console.principal;
  const signOut = () => {
   readCredential.save("");
   history.replaceState(null, "", location.pathname);
