@@ -38,10 +38,14 @@ fn serve_check_reports_unknown_flag_key_and_variable() {
     let (code, output) = exit_code_and_stderr(check().arg("--config").arg(&config));
     assert!(code == 64 && output.contains("unknown field `bootstrap-from`"), "{code}: {output}");
 
-    let checked = check().env("LEASEHOLD_RESTORE", "backup").output().unwrap();
+    let names =
+        ["LEASEHOLD_RESTORE", "LEASEHOLD_BOOTSTRAP_FROM", "LEASEHOLD_GRACE_PERIOD", "LEASEHOLD_HOLDERS_STOPPED"];
+    let checked = check().envs(names.map(|name| (name, "1"))).output().unwrap();
     assert!(checked.status.success(), "{checked:?}");
     let warnings = String::from_utf8(checked.stderr).unwrap();
-    assert!(warnings.contains("ignoring unknown variable LEASEHOLD_RESTORE: remove it"), "{warnings}");
+    for name in names {
+        assert!(warnings.contains(&format!("ignoring unknown variable {name}: remove it")), "{warnings}");
+    }
 }
 
 #[test]
