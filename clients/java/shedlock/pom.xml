@@ -21,6 +21,13 @@
       <artifactId>shedlock-core</artifactId>
       <version>${shedlock.version}</version>
     </dependency>
+    <dependency>
+      <!-- ShedLock also runs without Spring. -->
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-context</artifactId>
+      <version>7.1.1</version>
+      <optional>true</optional>
+    </dependency>
   </dependencies>
 
   <build>

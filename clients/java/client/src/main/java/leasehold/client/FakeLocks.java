@@ -56,10 +56,14 @@ public final class FakeLocks implements AutoCloseable {
         }
     }
 
-    /** Closes the client that {@link #locks} returns. */
+    /**
+     * Closes the client that {@link #locks} returns. The locks that a test has left behind expire after 30 s, so that
+     * their renewals do not accumulate in a test suite.
+     */
     @Override
     public void close() {
         locks.close();
+        locks.expireSignaledLocks();
         transport.loop().run(transport.loop()::stopIdleThreads);
     }
 }

@@ -10,7 +10,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import leasehold.client.internal.common.Clock;
-import leasehold.client.internal.common.Threads;
 import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.Hold;
 import leasehold.client.internal.hold.HoldHandle;
@@ -30,13 +29,9 @@ public final class HeldLock implements AutoCloseable {
     private static final System.Logger LOGGER = System.getLogger("leasehold.client");
 
     static {
-        TaskOutcomes.setRecorder((lock, error) -> {
-            if (error == null) {
-                ((HeldLock) lock).handle.markSucceeded();
-            } else {
-                ((HeldLock) lock).recordFailure(error, false);
-            }
-        });
+        TaskOutcomes.setAccessors(
+                (lock, error) -> ((HeldLock) lock).recordOutcome(error),
+                lock -> ((HeldLock) lock).mayBlockBeInterrupted());
     }
 
     private final Engine engine;
@@ -45,7 +40,7 @@ public final class HeldLock implements AutoCloseable {
     private final AtomicBoolean isClosed;
     /** Whether an exception has already been thrown, so that {@link #close} need not report the loss. */
     private volatile boolean isLossReported;
-    /** The thread on which a shutdown has made the task throw, until the {@link #close} that follows. Otherwise null. */
+    /** The thread on which an interrupt has made the task throw, until the {@link #close} that follows. Otherwise null. */
     private volatile Thread interruptedTaskThread;
     /** If false, {@link #close} cannot distinguish a block that has returned from one that has thrown. */
     private volatile boolean isTaskOutcomeKnown;
@@ -144,10 +139,10 @@ public final class HeldLock implements AutoCloseable {
      * Arranges for the calling thread to be interrupted if the lock is lost before it is closed. A blocking call in
      * that thread then throws an {@link InterruptedException}.
      *
-     * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. Its next {@link #close} then counts as the end
-     * of an interrupted block, because a try-with-resources statement does not pass on its exception. While other
-     * threads run, that call leaves the lock to expire. To release it, close it again once the work has stopped.
-     * A block that ends while Spring's shutdown destroys its beans counts as interrupted, too.
+     * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. A try-with-resources statement does not pass on
+     * its exception, so the thread's next {@link #close} counts as the end of an interrupted block if a shutdown or the
+     * maximum hold may have interrupted it. That call keeps the lock, because other threads may still be doing the
+     * block's work. To release it, close it again once the work has stopped.
      */
     public HeldLock interruptOnLoss() {
         handle.interrupter.arm(Thread.currentThread());
@@ -167,7 +162,7 @@ public final class HeldLock implements AutoCloseable {
 
     /**
      * Lets the acquiring thread finish its work if another thread calls {@link Locks#close}: no loss is reported, and
-     * the lock is renewed until it is closed or the JVM shuts down.
+     * the thread is not interrupted.
      */
     public HeldLock outliveClient() {
         handle.outliveClient();
@@ -175,7 +170,8 @@ public final class HeldLock implements AutoCloseable {
     }
 
     /**
-     * Releases the lock, unless a shutdown has {@linkplain #interruptOnLoss interrupted} the calling thread.
+     * Releases the lock, unless the calling thread is leaving an {@linkplain #interruptOnLoss interrupted} block. This
+     * also works after {@link Locks#close}.
      *
      * <p>Waits up to 3 s for a node to confirm the release, and then logs a warning and keeps retrying in the
      * background.
@@ -248,49 +244,56 @@ public final class HeldLock implements AutoCloseable {
         }
     }
 
+    /** Records the task's exception, or null if it has returned. */
+    private void recordOutcome(Throwable error) {
+        if (error == null) {
+            handle.markSucceeded();
+        } else {
+            recordFailure(error, false);
+        }
+    }
+
     private void recordFailure(Throwable error, boolean isCancelled) {
-        boolean isStopRequested = handle.isStopRequested();
-        if (!Cancellations.isCancellation(error, isCancelled || isStopRequested)) {
+        if (!Cancellations.isCancellation(error, isCancelled || handle.isStopRequested())) {
             handle.markFailed();
         }
         // Code may translate an interrupt into an exception without a cause, and may or may not restore the flag. After
-        // the client's own interrupt, every exception therefore counts.
-        boolean isInterrupted = isInterruptedByStop()
-                || Cancellations.isCancellation(error, true)
+        // the interrupt of the client or of a container, every exception therefore counts.
+        boolean wasInterrupted = isInterruptedByClient() || handle.mayContainerHaveInterrupted();
+        boolean showsInterrupt = Cancellations.isCancellation(error, true)
                 || Thread.currentThread().isInterrupted();
-        // The task may end before this lock is signaled: by a nested block's check, or by another hook's interrupt.
-        if (isInterrupted && (isStopRequested || engine.isClosed() || HoldHandle.isJvmExiting())) {
+        // The task may end before this lock is signaled: by a nested block's check, or by another shutdown's interrupt.
+        if (wasInterrupted || showsInterrupt && handle.hasShutdownBegun()) {
             interruptedTaskThread = Thread.currentThread();
         }
     }
 
     /** This lock's interrupt need not have been sent yet: that of a nested block's lock ends this block, too. */
-    private boolean isInterruptedByStop() {
-        return handle.isStopRequested() && handle.interrupter.isArmedForCurrentThread();
+    private boolean isInterruptedByClient() {
+        return handle.interrupter.isArmedForCurrentThread() && (handle.isStopRequested() || handle.hasPassedMaxHold());
     }
 
-    /** Returns, only once, whether the current thread is leaving a block that a shutdown has interrupted. */
-    private boolean takeShutdownInterrupt() {
+    /** Returns whether the current thread's block counts as interrupted, if its outcome is unknown. */
+    private boolean mayBlockBeInterrupted() {
+        if (!handle.interrupter.isArmedForCurrentThread()) {
+            return false;
+        }
+        return isInterruptedByClient()
+                || handle.mayShutdownHaveInterrupted()
+                || Thread.currentThread().isInterrupted() && handle.hasShutdownBegun();
+    }
+
+    /** Returns, only once, whether the current thread is leaving a block that a shutdown or the client has interrupted. */
+    private boolean takeInterrupt() {
         if (interruptedTaskThread == Thread.currentThread()) {
             interruptedTaskThread = null;
             return true;
         }
-        return !isTaskOutcomeKnown && (isInterruptedByStop() || maySpringHaveInterrupted());
-    }
-
-    /**
-     * Spring interrupts the tasks that outlast its wait when it destroys their scheduler, which is before this client's
-     * hook acts. The {@link InterruptedException} clears the thread's flag, so only the phase of the shutdown shows
-     * that a task may have left a job running on another thread. Once that phase is over, Spring has closed the client.
-     */
-    private boolean maySpringHaveInterrupted() {
-        return handle.interrupter.isArmedForCurrentThread()
-                && HoldHandle.isJvmExiting()
-                && (Threads.isSpringHookDestroyingBeans() || engine.isClosed());
+        return !isTaskOutcomeKnown && mayBlockBeInterrupted();
     }
 
     private void close(Duration delay) {
-        boolean isInterrupted = takeShutdownInterrupt() && delay.compareTo(Duration.ZERO) <= 0;
+        boolean isInterrupted = takeInterrupt() && delay.compareTo(Duration.ZERO) <= 0;
         handle.interrupter.disarm();
         if (isInterrupted && handle.keepForOtherThreads()) {
             if (!isLossReported) {

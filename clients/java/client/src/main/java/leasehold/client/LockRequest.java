@@ -164,7 +164,9 @@ public final class LockRequest {
      * that is interrupted, or that throws because the client is closing, has an unknown outcome.
      *
      * <p>{@link Locks#close} and JVM shutdown interrupt the thread, too. Work that then returns releases the lock at
-     * once. Work that then throws any exception leaves the lock to expire, unless no other thread is running.
+     * once. Work that then throws any exception keeps the lock, because other threads may still be doing its work. The
+     * lock is then renewed until its {@link HeldLock} is closed or the process ends. After the interrupt of a
+     * {@linkplain #maxHold maximum hold}, such work leaves the lock to expire.
      *
      * @throws LockLostException if the lock was lost before the work finished; any exception from the work is the cause
      * @throws InterruptedException if the thread is interrupted for another reason
@@ -221,7 +223,7 @@ public final class LockRequest {
      * Put a timeout on the returned future itself: on a later stage, it neither ends the wait nor prevents the task.
      *
      * <p>After {@link Locks#close} or JVM shutdown has signaled the loss, a stage that is cancelled, or fails with that
-     * loss, leaves the lock to expire, unless no other thread is running.
+     * loss, keeps the lock until its {@link HeldLock} is closed or the process ends.
      */
     public <T> CompletableFuture<T> callAsync(Function<HeldLock, ? extends CompletionStage<T>> task) {
         Objects.requireNonNull(task, "task");

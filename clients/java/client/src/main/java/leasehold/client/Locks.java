@@ -15,7 +15,9 @@ import leasehold.client.internal.common.EventLoop;
 import leasehold.client.internal.connection.AccessToken;
 import leasehold.client.internal.connection.NodeAddress;
 import leasehold.client.internal.connection.Tls;
+import leasehold.client.internal.hold.Containers;
 import leasehold.client.internal.hold.Engine;
+import leasehold.client.internal.hold.HoldHandle;
 import leasehold.client.internal.hold.InMemoryCluster;
 import leasehold.client.internal.hold.Settings;
 
@@ -28,8 +30,8 @@ import leasehold.client.internal.hold.Settings;
  * }
  * }</pre>
  *
- * <p>When the JVM shuts down, the client signals the work to stop, and renews its locks until the process ends. It
- * releases a lock that the application has not released only if no other thread can still run.
+ * <p>A lock is renewed until the application releases it, or the process ends. Closing the client, or the JVM's
+ * shutdown, only signals the work to stop.
  *
  * <p>All locks share one WebSocket, preferably to the leader. If a proxy rejects it, only 100 waiters get their lock
  * without a polling delay.
@@ -37,6 +39,10 @@ import leasehold.client.internal.hold.Settings;
  * <p>Only a {@link #reentrantLock} is reentrant. With other locks, a thread that waits for itself logs a warning.
  */
 public final class Locks implements AutoCloseable {
+    static {
+        Containers.setLookup(client -> ((Locks) client).engine.containers);
+    }
+
     private final Engine engine;
     private final LockRequest request;
     private final Reads reads;
@@ -168,14 +174,21 @@ public final class Locks implements AutoCloseable {
     /**
      * Ends this client's waits and watches, signals its work to stop, and waits for background releases.
      *
-     * <p>Held locks are reported as lost, and the application gets the {@link Builder#shutdownGrace} to close them. The
-     * rest are left to expire, or released if no other thread is running. Work under {@link #run} is interrupted, and
-     * its lock is renewed until it ends, however long that takes. Other threads' reentrant locks, and those marked with
-     * {@link HeldLock#outliveClient}, are not affected.
+     * <p>Held locks are reported as lost, work under {@link #run} is interrupted, and this method waits up to the
+     * {@link Builder#shutdownGrace} for the application to release them. It releases none itself: each is renewed until
+     * it is closed or the process ends. The client's threads and connections end with its last lock, and never keep the
+     * JVM running. Other threads' reentrant locks, and those marked with {@link HeldLock#outliveClient}, get no signal.
      */
     @Override
     public void close() {
         engine.shutdown.closeClient();
+    }
+
+    /** Lets the locks that {@link #close} has signaled expire after the default TTL, as if the process had ended. */
+    void expireSignaledLocks() {
+        engine.holds().stream()
+                .filter(HoldHandle::isStopRequested)
+                .forEach(hold -> hold.expireAtLatestAfter(Clock.clampedNanos(engine.settings.ttl())));
     }
 
     /** Builds a client. Options that are not set default to their environment variables. */
@@ -261,9 +274,8 @@ public final class Locks implements AutoCloseable {
         }
 
         /**
-         * Sets how long JVM shutdown and {@link Locks#close} wait for holders to finish. Default: 3 s. At JVM
-         * shutdown, the period starts once Spring's own shutdown has finished, and a lock that is still held
-         * afterward is renewed until the process ends, and then expires.
+         * Sets how long JVM shutdown and {@link Locks#close} wait for holders to finish. Default: 3 s. A lock that is
+         * still held afterward is renewed until it is released or the process ends.
          */
         public Builder shutdownGrace(Duration value) {
             shutdownGrace = value;

@@ -16,7 +16,7 @@ public final class Loss implements Serializable {
         CANCELLED,
         /** An operator closed the lock's session. */
         SESSION_CLOSED,
-        /** The client was closed, or the JVM is shutting down. */
+        /** The lock or its client was closed, or the application is shutting down. */
         RELEASED,
         /** The cluster no longer has a record of the lock. */
         UNKNOWN,

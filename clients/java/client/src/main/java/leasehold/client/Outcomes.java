@@ -42,7 +42,7 @@ final class Outcomes {
             case FORCED -> "an operator force-released it" + inParentheses(note);
             case CANCELLED -> "its request was cancelled";
             case SESSION_CLOSED -> "its session was closed";
-            case RELEASED -> "it was released: the lock or its client was closed, or the JVM is shutting down";
+            case RELEASED -> "it was released, its client was closed, or the application is shutting down";
             case UNKNOWN -> "the cluster has no record of it";
         };
         var prefix = status.tokens().isEmpty() ? "lost the queue position for " : "lost the lock ";

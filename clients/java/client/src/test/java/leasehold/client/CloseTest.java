@@ -1,5 +1,6 @@
 package leasehold.client;
 
+import static leasehold.client.Conditions.awaitRenewals;
 import static leasehold.client.Conditions.holderToken;
 import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
@@ -22,6 +23,8 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 class CloseTest {
     @RegisterExtension
     static final RealNode NODE = new RealNode();
+
+    private static final Duration SHORT_TTL = Duration.ofSeconds(4);
 
     private final String name = UUID.randomUUID().toString();
     private final Locks locks = NODE.builder().shutdownGrace(Duration.ZERO).build();
@@ -48,13 +51,48 @@ class CloseTest {
     }
 
     @Test
-    void plainHandleGetsLossSignalAndExpires() throws Exception {
-        var lock = request.ttl(Duration.ofSeconds(4)).acquire();
+    void plainHandleGetsLossSignalAndIsRenewed() throws Exception {
+        try (var log = new CapturedLog(name)) {
+            var lock = request.ttl(SHORT_TTL).acquire();
+            locks.close();
+            assertEquals(Loss.Reason.RELEASED, lock.loss().get().reason());
+            assertThrows(LockLostException.class, lock::check);
+            awaitRenewals(observer, name, SHORT_TTL);
+            assertTrue(log.messages.take().contains("close its HeldLock"));
+            assertHeldUntilClosed(lock);
+        }
+    }
+
+    @Test
+    void interruptedBlockIsRenewed() throws Exception {
+        try (var log = new CapturedLog(name)) {
+            assertThrows(LockLostException.class, () -> request.ttl(SHORT_TTL).run(this::awaitInterruptByClose));
+            awaitRenewals(observer, name, SHORT_TTL);
+            assertTrue(log.messages.take().contains("close its HeldLock"));
+            assertHeldUntilClosed(started.get());
+        }
+    }
+
+    @Test
+    void limitsStillEndLockAfterClose() throws Exception {
+        request.acquire().expireAfter(SHORT_TTL);
+        locks.exclusive(name + "-max").ttl(SHORT_TTL).maxHold(SHORT_TTL).acquire();
         locks.close();
-        assertEquals(Loss.Reason.RELEASED, lock.loss().get().reason());
-        waitUntil(() -> observer.get(name).isFree());
-        var history = NODE.history(name);
-        assertTrue(history.contains("\"reason\":\"expired\""), history);
+        waitUntil(() -> observer.list(name).stream().noneMatch(LockInfo::isHeld));
+    }
+
+    @Test
+    void blockThatMaximumHoldInterruptsKeepsLock() throws Exception {
+        var lost = assertThrows(
+                LockLostException.class,
+                () -> request.maxHold(Duration.ofMillis(100)).run(lock -> {
+                    started.complete(lock);
+                    Thread.sleep(Long.MAX_VALUE);
+                }));
+        assertEquals(Loss.Reason.MAX_HOLD, lost.loss().reason());
+        // A release after a loss is not awaited, so a read could miss it.
+        assertFalse(locks.tryAcquire(name, Duration.ofSeconds(1)).isAcquired());
+        assertHeldUntilClosed(started.get());
     }
 
     @Test

@@ -1,6 +1,8 @@
 package leasehold.client;
 
+import java.time.Duration;
 import java.util.function.BooleanSupplier;
+import java.util.function.Supplier;
 
 /** Helpers for the tests of all modules. */
 public final class Conditions {
@@ -11,6 +13,13 @@ public final class Conditions {
         while (!condition.getAsBoolean()) {
             Thread.sleep(5);
         }
+    }
+
+    /** Waits until the holder has kept the lock for longer than its TTL from now, which takes renewals. */
+    public static void awaitRenewals(Locks locks, String name, Duration ttl) throws InterruptedException {
+        Supplier<LockHolder> holder = () -> locks.leader(name).orElseThrow(() -> new AssertionError(name + " is free"));
+        var expiry = holder.get().heldFor().plus(ttl);
+        waitUntil(() -> holder.get().heldFor().compareTo(expiry) > 0);
     }
 
     /** Returns the fencing token of the exclusive holder, or 0 if there is none. */

@@ -121,6 +121,14 @@ class RuntimeTest {
     }
 
     @Test
+    void lastReleaseAfterCloseEndsAllThreads() throws Exception {
+        var lock = locks.acquire("a");
+        locks.close();
+        assertThrows(LockLostException.class, lock::close);
+        waitUntil(() -> threads.stream().noneMatch(Thread::isAlive));
+    }
+
+    @Test
     void closeEndsAllThreads() throws Exception {
         callForToken().get();
         locks.watch("a").poll(Duration.ZERO);

@@ -2,15 +2,13 @@ package leasehold.client;
 
 import java.time.Duration;
 import java.util.Scanner;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Executors;
-import java.util.concurrent.ForkJoinWorkerThread;
 import java.util.concurrent.Semaphore;
 
 /**
- * The child process of {@link ShutdownTest}. Unless the scenario's name starts with "endless", its grace period exceeds
- * the test timeout, so a test fails if shutdown waits it out.
+ * The child process of {@link ShutdownTest}. If the scenario's name starts with "endless", it never releases its lock.
+ * Otherwise its grace period exceeds the test timeout, so a test fails if shutdown waits it out.
  */
 final class ShutdownProgram {
     static final Duration SHORT_TTL = Duration.ofSeconds(6);
@@ -23,21 +21,16 @@ final class ShutdownProgram {
         var lock = locks.acquire("orders");
         System.out.println("held");
         switch (arguments[0]) {
-            case "return" -> {}
-            case "throw" -> throw new IllegalStateException("the job has failed");
-            case "close" -> locks.close();
-            case "exit" -> System.exit(3);
-            case "other-client" -> Locks.builder().onLock(report -> {}).build().close();
-            case "ended-callback" ->
-                locks.exclusive("stock")
-                        .callAsync(CompletableFuture::completedFuture)
-                        .join();
             case "run" -> {
                 lock.close();
                 try {
                     locks.run("orders", leadership -> {
                         System.out.println("leads");
-                        Thread.sleep(Long.MAX_VALUE);
+                        try {
+                            Thread.sleep(Long.MAX_VALUE);
+                        } catch (InterruptedException stop) {
+                            // Returning releases the lock.
+                        }
                     });
                 } catch (LockLostException lost) {
                     System.out.println(lost.getMessage());
@@ -48,21 +41,6 @@ final class ShutdownProgram {
                 lock.close();
                 System.out.println("acquired " + locks.acquire("stock"));
             }
-            case "spring" -> {
-                lock.close();
-                var hook =
-                        new Thread(() -> System.out.println(locks.tryAcquire("orders")), "SpringContextShutdownHook");
-                Runtime.getRuntime().addShutdownHook(hook);
-                locks.acquire("invoices");
-            }
-            case "interruptible" -> {
-                try (var held = lock.interruptOnLoss()) {
-                    held.check();
-                    System.out.println("works");
-                    Thread.sleep(Long.MAX_VALUE);
-                }
-            }
-            case "draining-executor", "endless-executor" -> startExecutor();
             case "work" -> {
                 awaitEndOfInput();
                 System.out.println("still held: " + lock.isHeld());
@@ -74,6 +52,11 @@ final class ShutdownProgram {
 
     private static void startEndlessWork(String scenario, Locks locks, HeldLock lock) throws Exception {
         switch (scenario) {
+            case "endless-return" -> {}
+            case "endless-throw" -> throw new IllegalStateException("the job has failed");
+            case "endless-close" -> locks.close();
+            case "endless-exit" -> System.exit(0);
+            case "endless-executor" -> startExecutor();
             case "endless-callback" -> {
                 lock.close();
                 var isWorking = new CountDownLatch(1);
@@ -111,33 +94,27 @@ final class ShutdownProgram {
                 System.out.println("works");
                 runForever();
             }
-            case "endless-virtual-thread" -> {
-                Thread.startVirtualThread(ShutdownProgram::runForever);
-                // An idle carrier thread ends after 30 s. From then on, no platform thread reveals the work.
-                Conditions.waitUntil(() ->
-                        Thread.getAllStackTraces().keySet().stream().noneMatch(ForkJoinWorkerThread.class::isInstance));
-            }
             case "endless-run" -> {
                 lock.close();
                 locks.run("orders", held -> awaitJob());
             }
-            case "endless-run-that-hook-interrupts" -> {
+            case "endless-run-interrupted-in-hook" -> {
                 lock.close();
-                var main = Thread.currentThread();
-                // The client signals the stop only after a hook with this name has ended.
-                Runnable interrupt = () -> {
-                    main.interrupt();
-                    while (main.isAlive()) {
-                        Thread.yield();
-                    }
-                };
-                Runtime.getRuntime().addShutdownHook(new Thread(interrupt, "SpringContextShutdownHook"));
-                locks.run("orders", held -> {
+                runInHook(() -> locks.run("orders", held -> {
                     try {
-                        awaitJob();
+                        interruptAtJoin();
                     } catch (InterruptedException stop) {
-                        main.interrupt();
+                        Thread.currentThread().interrupt();
                         throw new IllegalStateException("stopped");
+                    }
+                }));
+            }
+            case "endless-try-interrupted-in-hook" -> {
+                lock.close();
+                runInHook(() -> {
+                    try (var held = locks.acquire("orders").interruptOnLoss()) {
+                        held.check();
+                        interruptAtJoin();
                     }
                 });
             }
@@ -153,6 +130,29 @@ final class ShutdownProgram {
 
     private static void addHook(Runnable task) {
         Runtime.getRuntime().addShutdownHook(new Thread(task));
+    }
+
+    private interface Block {
+        void run() throws InterruptedException;
+    }
+
+    /** Runs a block that begins during the exit. The client then has no hook, so it sends no signal of its own. */
+    private static void runInHook(Block block) {
+        addHook(() -> {
+            try {
+                block.run();
+            } catch (InterruptedException | LockLostException stopped) {
+                // The process ends.
+            }
+        });
+        System.out.println("works");
+        runForever();
+    }
+
+    private static void interruptAtJoin() throws InterruptedException {
+        var job = startDaemon();
+        Thread.currentThread().interrupt();
+        job.join();
     }
 
     private static void awaitEndOfInput() {

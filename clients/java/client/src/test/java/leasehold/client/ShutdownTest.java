@@ -1,9 +1,9 @@
 package leasehold.client;
 
+import static leasehold.client.Conditions.awaitRenewals;
 import static leasehold.client.Conditions.holderToken;
 import static leasehold.client.Conditions.waitUntil;
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -19,7 +19,7 @@ import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.ValueSource;
 
-/** Tests that JVM shutdown releases locks only when no other thread can run. */
+/** Tests that JVM shutdown signals the work to stop, and releases no lock itself. */
 @Timeout(60)
 class ShutdownTest {
     @RegisterExtension
@@ -57,30 +57,13 @@ class ShutdownTest {
         observer.close();
     }
 
+    /** The client's threads must not keep the JVM running, although they still renew the lock. */
     @ParameterizedTest
-    @ValueSource(strings = {"return", "ended-callback", "other-client", "close"})
-    void unclosedLockIsReleasedWhenMainReturns(String scenario) throws Exception {
+    @ValueSource(strings = {"endless-return", "endless-throw", "endless-close", "endless-exit"})
+    void unclosedLockIsLeftToExpireWithoutOtherThreads(String scenario) throws Exception {
         start(scenario);
-        assertEquals(0, program.waitFor());
-        assertEquals(0, holderToken(observer, "orders"));
-        assertEquals(0, holderToken(observer, "stock"));
-        assertFalse(NODE.history(namespace, "orders").contains("\"exit_status\":1"));
-    }
-
-    @Test
-    void releaseAtExitReportsAnUncaughtException() throws Exception {
-        var output = start("throw");
-        assertEquals(1, program.waitFor());
-        assertTrue(output.readLine().contains("the job has failed"));
-        var history = NODE.history(namespace, "orders");
-        assertTrue(history.contains("\"exit_status\":1"), history);
-    }
-
-    @Test
-    void shutdownDoesNotWaitForHolderInSystemExit() throws Exception {
-        start("exit");
-        assertEquals(3, program.waitFor());
-        assertEquals(0, holderToken(observer, "orders"));
+        program.waitFor();
+        assertNotEquals(0, holderToken(observer, "orders"));
     }
 
     @Test
@@ -92,14 +75,6 @@ class ShutdownTest {
         assertEquals(0, holderToken(observer, "orders"));
         var last = output.readLine(); // Null if the JVM halted before printing.
         assertTrue(last == null || last.startsWith("lost the lock orders: it was released"), last);
-    }
-
-    @Test
-    void shutdownInterruptsHolderThatRequestedIt() throws Exception {
-        assertEquals("works", start("interruptible").readLine());
-        program.toHandle().destroy();
-        program.waitFor();
-        assertEquals(0, holderToken(observer, "orders"));
     }
 
     @Test
@@ -124,16 +99,14 @@ class ShutdownTest {
         assertNotEquals(0, holderToken(observer, "orders"));
     }
 
-    @Test
-    @Timeout(120)
-    void lockIsLeftToExpireUnderVirtualThreadWithoutCarrier() throws Exception {
-        start("endless-virtual-thread");
-        assertEquals(0, program.waitFor());
-        assertNotEquals(0, holderToken(observer, "orders"));
-    }
-
     @ParameterizedTest
-    @ValueSource(strings = {"endless-run", "endless-try", "endless-run-that-hook-interrupts"})
+    @ValueSource(
+            strings = {
+                "endless-run",
+                "endless-try",
+                "endless-run-interrupted-in-hook",
+                "endless-try-interrupted-in-hook"
+            })
     void interruptedBlockKeepsLockWhileItsJobRuns(String scenario) throws Exception {
         assertEquals("works", start(scenario).readLine());
         program.toHandle().destroy();
@@ -142,21 +115,9 @@ class ShutdownTest {
     }
 
     @Test
-    void exitResumesRenewalsThatCloseHasStopped() throws Exception {
+    void lockIsRenewedAfterCloseAndDuringExit() throws Exception {
         assertTrue(start("endless-hook-after-close").lines().anyMatch("closed"::equals));
-        long leaseMs = leaseMs();
-        waitUntil(() -> leaseMs() > leaseMs + ShutdownProgram.SHORT_TTL.toMillis());
-    }
-
-    @Test
-    void lockOfEndedMainIsReleasedAfterExecutorHasDrained() throws Exception {
-        assertEquals("works", start("draining-executor").readLine());
-        long leaseMs = leaseMs();
-        program.toHandle().destroy();
-        waitUntil(() -> leaseMs() > leaseMs + 500);
-        program.getOutputStream().close();
-        program.waitFor();
-        assertEquals(0, holderToken(observer, "orders"));
+        awaitRenewals(observer, "orders", ShutdownProgram.SHORT_TTL);
     }
 
     @Test
@@ -192,14 +153,6 @@ class ShutdownTest {
             assertEquals(0, observer.get("stock").waiters());
             held.check();
         }
-    }
-
-    @Test
-    void springShutdownHookCanStillAcquireLocks() throws Exception {
-        assertEquals("acquired orders", start("spring").readLine());
-        assertEquals(0, program.waitFor());
-        assertEquals(0, holderToken(observer, "orders"));
-        assertEquals(0, holderToken(observer, "invoices"));
     }
 
     @Test

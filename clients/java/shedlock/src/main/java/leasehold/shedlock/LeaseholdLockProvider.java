@@ -4,17 +4,20 @@ import java.time.Duration;
 import java.util.Collections;
 import java.util.List;
 import java.util.Optional;
-import java.util.Set;
-import java.util.concurrent.ConcurrentHashMap;
+import leasehold.client.Attempt;
 import leasehold.client.HeldLock;
 import leasehold.client.LockLostException;
 import leasehold.client.LockRequest;
 import leasehold.client.Locks;
 import leasehold.client.RequestRejectedException;
+import leasehold.client.internal.hold.TaskOutcomes;
 import net.javacrumbs.shedlock.core.AbstractSimpleLock;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
+import net.javacrumbs.shedlock.support.LockException;
+import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.context.ConfigurableApplicationContext;
 
 /**
  * A ShedLock provider that holds a task's lock for as long as the task runs.
@@ -24,9 +27,13 @@ import net.javacrumbs.shedlock.core.SimpleLock;
  * is interrupted. A task that hangs keeps its lock, unless {@link #enforcingLockAtMostFor} is used.
  *
  * <p>{@code lockAtLeastFor} is a {@linkplain LockRequest#minHold minimum hold}, so it survives a crash. If the cluster
- * rejects that, the provider logs one warning and uses {@link HeldLock#closeAfter} when the task ends. That fallback
- * does not survive a crash, lasts at least the remaining TTL if the process exits, and cannot exceed {@code ttl-max}.
- * It also applies to a {@code lockAtLeastFor} that a running task extends.
+ * rejects it, {@link #lock} throws, and the task does not run. A running task can extend {@code lockAtLeastFor}. The
+ * extension applies with {@link HeldLock#closeAfter} when the task ends, so it does not survive a crash, and is limited
+ * to one day and to {@code ttl-max}.
+ *
+ * <p>ShedLock does not report how a task has ended. A task therefore counts as interrupted if it is still running when
+ * Spring stops waiting for it, or the JVM exits without such a wait. Other threads may still be doing its work, so its
+ * lock is renewed until the process ends.
  */
 public final class LeaseholdLockProvider implements ExtensibleLockProvider {
     private static final Duration TTL_MIN = Duration.ofMillis(100);
@@ -37,8 +44,6 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
 
     private final Locks locks;
     private final boolean hasTimeLimit;
-    /** The reasons for rejecting a minimum hold that have been logged. */
-    private final Set<String> loggedReasons = ConcurrentHashMap.newKeySet();
 
     public LeaseholdLockProvider(Locks locks) {
         this(locks, false);
@@ -55,6 +60,17 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
      */
     public static LeaseholdLockProvider enforcingLockAtMostFor(Locks locks) {
         return new LeaseholdLockProvider(locks, true);
+    }
+
+    /**
+     * Spring calls this if the provider is a bean. The provider also works without Spring: the JVM ignores an annotation
+     * whose class is missing, and the erased signature names no class of Spring, so reflection loads none either.
+     */
+    @Autowired
+    void watchContext(Optional<ConfigurableApplicationContext> context) {
+        if (context.isPresent()) {
+            ContextListener.watch(context.get(), locks);
+        }
     }
 
     /**
@@ -83,30 +99,29 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
         if (ttl.compareTo(request.ttl()) < 0) {
             request = request.ttl(ttl);
         }
-        try {
-            return tryLock(configuration, request, configuration.getLockAtLeastFor());
-        } catch (RequestRejectedException rejected) {
-            if (!rejected.getMessage().contains("min_hold_ms")) {
-                throw rejected;
-            }
-            if (loggedReasons.add(rejected.reason())) {
-                LOGGER.log(
-                        System.Logger.Level.WARNING,
-                        "continuing without a minimum hold, so lockAtLeastFor does not survive a crash, can last for "
-                                + "the whole TTL, and cannot exceed ttl-max: " + rejected.getMessage());
-            }
-            return tryLock(configuration, request, Duration.ZERO);
-        }
-    }
-
-    private Optional<SimpleLock> tryLock(LockConfiguration configuration, LockRequest request, Duration minHold) {
-        var attempt = request.minHold(minHold).tryAcquire();
+        var minHold = configuration.getLockAtLeastFor();
+        var attempt = tryAcquire(request, minHold);
         if (!attempt.isAcquired()) {
             return Optional.empty();
         }
         // Spring may close the client before its scheduler has finished the running tasks.
         var lock = attempt.lock().outliveClient().interruptOnLoss();
         return Optional.of(new TaskLock(configuration, ThreadGrant.add(configuration.getName(), lock), minHold));
+    }
+
+    private static Attempt tryAcquire(LockRequest request, Duration minHold) {
+        try {
+            return request.minHold(minHold).tryAcquire();
+        } catch (RequestRejectedException rejected) {
+            if (minHold.isZero() || !rejected.reason().equals("INVALID_FIELD")) {
+                throw rejected;
+            }
+            // The cluster's message names a field of the request, which the application knows by ShedLock's name.
+            throw new LockException(
+                    rejected.getMessage() + "; min_hold_ms is the task's lockAtLeastFor, " + minHold
+                            + ": if it exceeds ttl-max, shorten it, or run `leasehold limits set ttl-max=DURATION`",
+                    rejected);
+        }
     }
 
     private final class TaskLock extends AbstractSimpleLock {
@@ -128,10 +143,8 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
         @Override
         protected void doUnlock() {
             grant.remove();
-            // The minimum hold falls short if the cluster rejected it, or the task has extended lockAtLeastFor.
-            var atLeast = lockConfiguration.getLockAtLeastFor();
             try {
-                grant.lock.closeAfter(atLeast.compareTo(minHold) > 0 ? remainderOf(atLeast) : Duration.ZERO);
+                grant.lock.closeAfter(closeDelay());
             } catch (LockLostException lost) {
                 if (!hasTimeLimit
                         || !remainderOf(lockConfiguration.getLockAtMostFor()).isNegative()) {
@@ -139,6 +152,18 @@ public final class LeaseholdLockProvider implements ExtensibleLockProvider {
                 }
                 LOGGER.log(System.Logger.Level.WARNING, "a task exceeded lockAtMostFor: " + lost.getMessage());
             }
+        }
+
+        /**
+         * Returns what remains of an extended {@code lockAtLeastFor}, which the minimum hold does not cover. A delay
+         * would release the lock of an interrupted task, whose work may outlast it.
+         */
+        private Duration closeDelay() {
+            var atLeast = lockConfiguration.getLockAtLeastFor();
+            if (atLeast.compareTo(minHold) <= 0 || TaskOutcomes.countsAsInterrupted(grant.lock)) {
+                return Duration.ZERO;
+            }
+            return remainderOf(atLeast);
         }
 
         /** Sends no request, because the client renews the lock automatically. */

@@ -14,6 +14,9 @@ import java.util.concurrent.TimeoutException;
 import java.util.concurrent.locks.Lock;
 import leasehold.client.LockLostException;
 import leasehold.client.Locks;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationContextAware;
+import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.integration.support.locks.DistributedLock;
 import org.springframework.integration.support.locks.ExpirableLockRegistry;
 import org.springframework.integration.support.locks.LockRegistry;
@@ -29,9 +32,11 @@ import org.springframework.scheduling.TaskScheduler;
  * for as long as it is held, unless it is given an explicit TTL. If the lock was lost, {@code unlock} throws a
  * {@link LockLostException}, but see {@link #setConcurrentModificationOnLoss}.
  *
- * <p>The lock's history shows whether the task of an outermost {@code executeLocked} has returned or thrown.
+ * <p>The lock's history shows whether the task of an outermost {@code executeLocked} has returned or thrown. A task
+ * that a shutdown interrupts keeps its lock until the process ends, because other threads may still be doing its work.
  */
-public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>, RenewableLockRegistry<Lock> {
+public final class LeaseholdLockRegistry
+        implements ExpirableLockRegistry<Lock>, RenewableLockRegistry<Lock>, ApplicationContextAware {
     private final Locks locks;
     private final String prefix;
     /** Weak references to the locks, by name. Aggregators use one lock per group, so unused locks must be collected. */
@@ -60,6 +65,14 @@ public final class LeaseholdLockRegistry implements ExpirableLockRegistry<Lock>,
      */
     public void setConcurrentModificationOnLoss(boolean isEnabled) {
         isConcurrentModificationOnLoss = isEnabled;
+    }
+
+    /** Spring calls this, so that the client learns when the context shuts down. */
+    @Override
+    public void setApplicationContext(ApplicationContext context) {
+        if (context instanceof ConfigurableApplicationContext configurable) {
+            ContextListener.watch(configurable, locks);
+        }
     }
 
     /** Enables automatic renewal for locks with an explicit TTL, too. Renewals use the client's own threads. */

@@ -9,7 +9,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.concurrent.CompletableFuture;
-import leasehold.client.CapturedLog;
 import leasehold.client.FakeLocks;
 import leasehold.client.Locks;
 import leasehold.shedlock.LeaseholdLockProvider;
@@ -46,17 +45,6 @@ class LockProviderTest {
                 .orElseThrow()
                 .unlock();
         assertEquals(1, locks.get("report").reservations().size());
-    }
-
-    @Test
-    void rejectedLockAtLeastForFallsBackWithOneWarning() {
-        try (var log = new CapturedLog("cannot acquire report")) {
-            var configuration = reportConfiguration(Duration.ofDays(40), Duration.ofDays(31));
-            provider.lock(configuration).orElseThrow().unlock();
-            assertTrue(locks.leader("report").orElseThrow().remaining().toHours() >= 23);
-            assertTrue(provider.lock(configuration).isEmpty());
-            assertEquals(1, log.messages.size());
-        }
     }
 
     @Test

@@ -1,11 +1,14 @@
 package leasehold.spring.tests;
 
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.Executors;
 import java.util.concurrent.Semaphore;
 import leasehold.client.Locks;
 import leasehold.shedlock.LeaseholdLockProvider;
 import net.javacrumbs.shedlock.core.LockProvider;
 import net.javacrumbs.shedlock.spring.annotation.EnableSchedulerLock;
 import net.javacrumbs.shedlock.spring.annotation.SchedulerLock;
+import net.javacrumbs.shedlock.support.KeepAliveLockProvider;
 import org.springframework.beans.factory.DisposableBean;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
@@ -27,19 +30,44 @@ class ScheduledProgram implements DisposableBean {
         CLOSED
     }
 
+    enum Ending {
+        SIGTERM,
+        /** {@code SpringApplication.exit}, which closes the context before the JVM's exit begins. */
+        EXIT
+    }
+
+    enum Provider {
+        BEAN,
+        WRAPPED
+    }
+
+    private static final CountDownLatch STARTED = new CountDownLatch(1);
     private static final Semaphore JOB_MAY_END = new Semaphore(0);
     private static final Semaphore TASK_MAY_END = new Semaphore(0);
     private static volatile Thread taskThread;
     private static volatile Phase lastPhase;
+    private static volatile Provider provider;
 
-    public static void main(String[] arguments) {
+    private final Locks locks;
+
+    public static void main(String[] arguments) throws InterruptedException {
         lastPhase = Phase.valueOf(arguments[0]);
+        provider = Provider.valueOf(arguments[2]);
         SpringApplication.getShutdownHandlers().add(() -> endTaskIn(Phase.CLOSED));
-        SpringApplication.run(ScheduledProgram.class, arguments);
+        var context = SpringApplication.run(ScheduledProgram.class, arguments);
+        STARTED.await();
+        System.out.println("works");
+        if (Ending.valueOf(arguments[1]) == Ending.EXIT) {
+            int status = SpringApplication.exit(context);
+            endTaskIn(Phase.CLOSED);
+            System.exit(status);
+        }
     }
 
     /** The parameter makes Spring destroy this bean before it closes the client. */
-    ScheduledProgram(Locks locks) {}
+    ScheduledProgram(Locks locks) {
+        this.locks = locks;
+    }
 
     @Bean
     static Locks locks() {
@@ -48,7 +76,10 @@ class ScheduledProgram implements DisposableBean {
 
     @Bean
     static LockProvider lockProvider(Locks locks) {
-        return new LeaseholdLockProvider(locks);
+        var leasehold = new LeaseholdLockProvider(locks);
+        return provider == Provider.BEAN
+                ? leasehold
+                : new KeepAliveLockProvider(leasehold, Executors.newSingleThreadScheduledExecutor());
     }
 
     @Scheduled(initialDelay = 0)
@@ -56,18 +87,22 @@ class ScheduledProgram implements DisposableBean {
     public void report() throws InterruptedException {
         taskThread = Thread.currentThread();
         var job = Thread.ofPlatform().start(JOB_MAY_END::acquireUninterruptibly);
-        System.out.println("works");
+        STARTED.countDown();
         try {
             job.join();
         } catch (InterruptedException interrupted) {
             TASK_MAY_END.acquireUninterruptibly();
             throw interrupted;
         }
+        locks.acquire("follow-up").close();
+        System.out.println("finished undisturbed");
     }
 
+    /** The delay gives the client's hook time to disturb the task, which it must not do while Spring waits. */
     @EventListener(ContextClosedEvent.class)
-    public void beginShutdown() {
+    public void beginShutdown() throws InterruptedException {
         if (lastPhase == Phase.WAITING) {
+            Thread.sleep(500);
             JOB_MAY_END.release();
         }
     }
@@ -77,7 +112,6 @@ class ScheduledProgram implements DisposableBean {
         endTaskIn(Phase.DESTROYING);
     }
 
-    /** Runs in Spring's hook. The client's own hook acts only after that. */
     private static void endTaskIn(Phase phase) {
         if (phase == lastPhase) {
             TASK_MAY_END.release();

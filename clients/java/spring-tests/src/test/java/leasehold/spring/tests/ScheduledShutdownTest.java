@@ -9,21 +9,33 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 import leasehold.client.RealNode;
+import leasehold.spring.tests.ScheduledProgram.Ending;
+import leasehold.spring.tests.ScheduledProgram.Phase;
+import leasehold.spring.tests.ScheduledProgram.Provider;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.extension.RegisterExtension;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 
-/** Sends SIGTERM to a Spring Boot application during a ShedLock task. */
+/** Ends a Spring Boot application during a ShedLock task. */
 @Timeout(120)
 class ScheduledShutdownTest {
     @RegisterExtension
     static final RealNode NODE = new RealNode();
 
     @ParameterizedTest
-    @CsvSource({"WAITING, 10m, false", "DESTROYING, 100ms, true", "CLOSED, 100ms, true"})
-    void lockIsReleasedOnlyIfTaskEndsWhileSpringWaits(ScheduledProgram.Phase phase, String wait, boolean isKept)
-            throws Exception {
+    @CsvSource({
+        "WAITING, SIGTERM, BEAN",
+        "DESTROYING, SIGTERM, BEAN",
+        "CLOSED, SIGTERM, BEAN",
+        "WAITING, EXIT, BEAN",
+        "DESTROYING, EXIT, BEAN",
+        "CLOSED, EXIT, BEAN",
+        "WAITING, SIGTERM, WRAPPED",
+        "DESTROYING, EXIT, WRAPPED"
+    })
+    void lockIsReleasedOnlyIfTaskEndsWhileSpringWaits(Phase phase, Ending ending, Provider provider) throws Exception {
+        boolean isKept = phase != Phase.WAITING;
         var namespace = UUID.randomUUID().toString();
         var builder = new ProcessBuilder(
                 Path.of(System.getProperty("java.home"), "bin", "java").toString(),
@@ -32,7 +44,9 @@ class ScheduledShutdownTest {
                 System.getProperty("surefire.test.class.path", System.getProperty("java.class.path")),
                 ScheduledProgram.class.getName(),
                 phase.name(),
-                "--spring.lifecycle.timeout-per-shutdown-phase=" + wait);
+                ending.name(),
+                provider.name(),
+                "--spring.lifecycle.timeout-per-shutdown-phase=" + (isKept ? "100ms" : "10m"));
         builder.environment().keySet().removeIf(name -> name.startsWith("LEASEHOLD_"));
         builder.environment().put("LEASEHOLD_HTTP", NODE.address());
         builder.environment().put("LEASEHOLD_NAMESPACE", namespace);
@@ -42,10 +56,15 @@ class ScheduledShutdownTest {
         try (var observer = NODE.builder().namespace(namespace).build()) {
             var output = program.inputReader();
             assertTrue(output.lines().anyMatch("works"::equals));
-            program.toHandle().destroy();
+            if (ending == Ending.SIGTERM) {
+                program.toHandle().destroy();
+            }
             var log = output.lines().collect(Collectors.joining("\n"));
-            assertEquals(143, program.waitFor(), log);
+            assertEquals(ending == Ending.SIGTERM ? 143 : 0, program.waitFor(), log);
             assertEquals(isKept, observer.get("report").isHeld(), log);
+            assertEquals(!isKept, log.contains("finished undisturbed"), log);
+            var warning = ending == Ending.EXIT ? "renewing report until" : "not yet released at shutdown: report";
+            assertEquals(isKept, log.contains(warning), log);
         } finally {
             program.destroyForcibly();
         }

@@ -1,16 +1,17 @@
 package leasehold.spring.tests;
 
 import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
-import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
 import java.util.UUID;
-import leasehold.client.CapturedLog;
 import leasehold.client.Locks;
 import leasehold.client.RealNode;
 import leasehold.shedlock.LeaseholdLockProvider;
 import net.javacrumbs.shedlock.core.ExtensibleLockProvider;
+import net.javacrumbs.shedlock.support.LockException;
 import net.javacrumbs.shedlock.test.support.AbstractExtensibleLockProviderIntegrationTest;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
@@ -60,13 +61,11 @@ class ShedLockContractTest extends AbstractExtensibleLockProviderIntegrationTest
     }
 
     @Test
-    void lockAtLeastForAboveClusterLimitFallsBackWithWarning() {
-        try (var log = new CapturedLog("weekly")) {
-            provider.lock(lockConfig("weekly", Duration.ofDays(6), Duration.ofDays(6)))
-                    .orElseThrow()
-                    .unlock();
-            assertLocked("weekly");
-            assertEquals(1, log.messages.size());
-        }
+    void lockAtLeastForAboveClusterLimitFailsWithRemedy() {
+        var weekly = lockConfig("weekly", Duration.ofDays(6), Duration.ofDays(6));
+        var message =
+                assertThrows(LockException.class, () -> provider.lock(weekly)).getMessage();
+        assertTrue(message.contains("lockAtLeastFor") && message.contains("limits set ttl-max"), message);
+        assertTrue(locks.get("weekly").isFree());
     }
 }

@@ -44,7 +44,7 @@ public final class CallbackExecutor implements Executor {
         isAddingThread.set(false);
         for (var task = tasks.poll(); task != null; task = tasks.poll()) {
             addThread();
-            Threads.runCallback(task);
+            task.run();
             Thread.interrupted(); // The next task must not inherit an interrupt.
         }
     }

@@ -160,7 +160,7 @@ public final class EventLoop {
     static ThreadFactory daemonThreadFactory() {
         var count = new AtomicInteger();
         return task -> {
-            var thread = new Threads.Own(task, "leasehold-" + count.incrementAndGet());
+            var thread = new Thread(null, task, "leasehold-" + count.incrementAndGet(), 0, false);
             thread.setDaemon(true);
             thread.setContextClassLoader(EventLoop.class.getClassLoader());
             return thread;

@@ -35,6 +35,7 @@ public final class Engine {
     public final Cluster cluster;
     public final Executor callbacks;
     public final Actors actors = new Actors();
+    public final Containers containers = new Containers();
     public final GracefulShutdown shutdown;
 
     final EventLoop loop;
@@ -53,7 +54,7 @@ public final class Engine {
     private final Set<Query> queries = ConcurrentHashMap.newKeySet();
     private final Set<HoldHandle> holds = ConcurrentHashMap.newKeySet();
     private final EventLoop.Timer ticker;
-    private final ShutdownHook releaseOnExit;
+    private final ShutdownHook stopWorkOnExit;
     /** Closes the connections on exit, because a thread that is blocked in a socket read delays JVM exit by 300 ms. */
     private final ShutdownHook disconnectOnExit;
 
@@ -78,7 +79,7 @@ public final class Engine {
                 HoldDriver::wake);
         selfWaits = new SelfWaitWarning(this);
         ticker = loop.newTimer(this::tick);
-        releaseOnExit = new ShutdownHook("leasehold-shutdown", shutdown);
+        stopWorkOnExit = new ShutdownHook("leasehold-shutdown", shutdown);
         disconnectOnExit = new ShutdownHook("leasehold-disconnect", () -> loop.run(this::disconnectIfIdle));
     }
 
@@ -130,17 +131,16 @@ public final class Engine {
                     "cannot acquire a lock: this client is closed, or the JVM is shutting down");
         }
         loop.startTimerThread();
-        CrashDetector.watchIfMain();
         holds.add(hold);
         if (isClosed) { // A concurrent close() may have missed this hold.
-            hold.abandon();
+            hold.abandonWait();
         } else if (isShuttingDown) {
             hold.cancelForShutdown();
         }
         loop.run(() -> {
             start.run();
             if (!holds.isEmpty()) {
-                releaseOnExit.register();
+                stopWorkOnExit.register();
             }
             startTicker();
         });
@@ -150,7 +150,7 @@ public final class Engine {
     void remove(HoldHandle hold) {
         holds.remove(hold);
         if (holds.isEmpty()) {
-            releaseOnExit.unregister();
+            stopWorkOnExit.unregister();
             if (isClosed) {
                 loop.run(this::disconnectIfIdle);
             }

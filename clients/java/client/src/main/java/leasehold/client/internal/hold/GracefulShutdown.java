@@ -1,29 +1,27 @@
 package leasehold.client.internal.hold;
 
 import java.util.List;
-import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import leasehold.client.internal.common.BackgroundLog;
 import leasehold.client.internal.common.Clock;
-import leasehold.client.internal.common.Threads;
 
 /**
- * Ends the holds when the JVM shuts down or the client is closed.
+ * Signals the work to stop when the JVM shuts down or the client is closed.
  *
- * <p>The invariant: a lock that the application has not released is released only if no other thread can run. Any
- * thread may be working under a lock without ever touching it, such as that of an executor which another shutdown hook
- * is draining. Both endings take the same steps:
+ * <p>The invariant: a lock is renewed until the application releases it, or the process ends. Any thread may be working
+ * under a lock without ever touching it, such as that of an executor which another shutdown hook is draining. Both
+ * endings take the same steps:
  *
  * <ol>
- *   <li>End the waits, so that they are not granted the locks that this client releases.
+ *   <li>End the waits, so that they are not granted the locks that the application releases.
  *   <li>Signal the work to stop.
- *   <li>Wait, for at most the grace period, until the application has released its locks or no other thread is left.
- *   <li>Leave the rest to expire. During the JVM's shutdown, they are renewed until it halts.
+ *   <li>Wait, for at most the grace period, until the application has released its locks.
+ *   <li>Report the rest, which are still renewed and can still be released.
  * </ol>
  */
 public final class GracefulShutdown implements Runnable {
-    private static final long POLL_INTERVAL_MS = 20;
+    static final long POLL_INTERVAL_MS = 20;
 
     private final Engine engine;
     /** Whether {@link #closeClient} has used the grace period. A lock that outlives the client still gets its own. */
@@ -36,14 +34,12 @@ public final class GracefulShutdown implements Runnable {
     /** Implements the shutdown hook. */
     @Override
     public void run() {
-        engine.holds().forEach(HoldHandle::wake); // Resumes the renewals of the locks that were left to expire.
         try {
-            awaitSpringHooks();
+            engine.containers.awaitClosedAtExit();
             engine.shutDown();
-            releaseIfOnlyThread(HoldHandle::releaseAtExit);
             // A thread with a plain handle may finish its own work undisturbed during the grace period.
             HoldHandle.stopWork(openHolds(hold -> hold.hasTask() || !hasRunningHolder(hold)));
-            awaitRelease(hold -> !hasCloseWaited || hold.outlivesClient(), HoldHandle::releaseAtExit);
+            awaitRelease(hold -> !hasCloseWaited || hold.outlivesClient());
         } catch (InterruptedException interrupted) {
             // Treat an interrupt as a request to skip the rest of the grace period.
         }
@@ -58,23 +54,21 @@ public final class GracefulShutdown implements Runnable {
         engine.rejectRequests();
         engine.holds().stream().filter(HoldHandle::isWaiting).forEach(HoldHandle::cancelForClose);
         boolean isExiting = ShutdownHook.hasShutdownBegun();
-        Consumer<HoldHandle> release = isExiting ? HoldHandle::releaseAtExit : HoldHandle::abandon;
         Predicate<HoldHandle> endsWithClient = hold -> !(hold.outlivesClient() && hasRunningHolder(hold));
-        releaseIfOnlyThread(release);
         HoldHandle.stopWork(openHolds(endsWithClient));
         try {
-            awaitRelease(endsWithClient, release);
+            awaitRelease(endsWithClient);
             hasCloseWaited = isExiting;
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         }
-        // A running task ends its hold itself. A plain handle may never be closed, so it must not be renewed for ever.
+        // A running task ends its hold itself. A plain handle may never be closed, so it gets a warning.
         openHolds(endsWithClient.and(hold -> !(hold.hasTask() && hasRunningHolder(hold))))
-                .forEach(HoldHandle::leaveToExpire);
+                .forEach(hold -> hold.keep("its client was closed"));
         engine.awaitPendingReleases();
     }
 
-    /** Returns whether the acquiring call may still be going on in another thread. This never justifies a release. */
+    /** Returns whether the acquiring call may still be going on in another thread. */
     private static boolean hasRunningHolder(HoldHandle hold) {
         var thread = hold.holderThread();
         return thread == null
@@ -85,32 +79,10 @@ public final class GracefulShutdown implements Runnable {
         return engine.holds().stream().filter(HoldHandle::isOpen).filter(filter).toList();
     }
 
-    /** An unfinished asynchronous task keeps its lock, because it can go on without a thread, as with pending I/O. */
-    private void releaseIfOnlyThread(Consumer<HoldHandle> release) {
-        var holds = openHolds(hold -> !hold.hasAsyncTask());
-        if (!holds.isEmpty() && !ShutdownHook.canOtherThreadRun()) {
-            holds.forEach(release);
-        }
-    }
-
-    private void awaitRelease(Predicate<HoldHandle> isAwaited, Consumer<HoldHandle> release)
-            throws InterruptedException {
+    private void awaitRelease(Predicate<HoldHandle> isAwaited) throws InterruptedException {
         long deadline = System.nanoTime() + Clock.clampedNanos(engine.settings.shutdownGrace());
         while (System.nanoTime() - deadline < 0 && engine.anyHold(isAwaited.and(HoldHandle::isOpen))) {
             Thread.sleep(POLL_INTERVAL_MS);
-            releaseIfOnlyThread(release);
-        }
-    }
-
-    /** Waits for Spring's shutdown hook, which finishes work that may still need locks, and then closes this client. */
-    private static void awaitSpringHooks() throws InterruptedException {
-        do { // Sleeping first also lets brief hooks end, such as that of java.util.logging.
-            Thread.sleep(POLL_INTERVAL_MS);
-        } while (!ShutdownHook.haveAllHooksStarted());
-        for (var thread : Threads.ofApplication()) {
-            if (Threads.isSpringHook(thread)) {
-                thread.join();
-            }
         }
     }
 
@@ -127,7 +99,9 @@ public final class GracefulShutdown implements Runnable {
     private static String describe(HoldHandle hold) {
         return "leasehold: not yet released at shutdown: " + String.join(", ", hold.names())
                 + (hold.isOpen()
-                        ? ", which stays held until it is closed or its lease expires: " + HoldHandle.EXPIRY_ADVICE
+                        ? ", which stays held until it is closed or its lease expires: "
+                                + "other threads may still be working under it. "
+                                + "Close the lock, or return from its block, when the work has stopped"
                         : ", which may stay held until its lease expires: no node has confirmed its release yet");
     }
 }

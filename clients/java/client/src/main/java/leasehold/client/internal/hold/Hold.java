@@ -44,8 +44,6 @@ public final class Hold {
     boolean isAwaitingRelease;
     /** Over plain HTTP, each long poll occupies a connection. */
     boolean mayLongPoll = true;
-    /** While true, held locks are not renewed, and their expiry sends no release. */
-    boolean isRenewalPaused;
     /** The exit status that a release reports, unless the locks were lost. */
     int exitStatus = ExitStatus.NONE;
     /** The exit status that a release reports after a loss. */
@@ -194,7 +192,7 @@ public final class Hold {
     /** Marks the locks as lost if the given deadline has passed. */
     void expireIfDue(Deadline due, long now) {
         if (state == State.HELD && now >= due.at()) {
-            isLapsing = isRenewalPaused || due.reason().equals(HoldStatus.MAX_HOLD);
+            isLapsing = due.reason().equals(HoldStatus.MAX_HOLD);
             end(State.LOST, due.reason(), now);
         }
     }
@@ -329,7 +327,7 @@ public final class Hold {
 
     /** Returns when the next request is due. */
     private long dueAt() {
-        if (isLapsing || isRenewalPaused && state == State.HELD) {
+        if (isLapsing) {
             return Clock.NEVER;
         }
         if (!hasSent()) {

@@ -18,9 +18,6 @@ import leasehold.client.internal.selection.Constants;
  * published, and sets volatile flags that the driver's next step applies.
  */
 public final class HoldHandle {
-    static final String EXPIRY_ADVICE = "other threads may still be working under it. "
-            + "Close the lock, or return from its block, when the work has stopped";
-
     public final Interrupter interrupter = new Interrupter();
 
     final long createdAt;
@@ -32,6 +29,9 @@ public final class HoldHandle {
     private final Engine engine;
     private final List<String> names;
     private final Thread holderThread;
+    /** Distinguishes the containers' shutdowns during this hold from earlier ones. */
+    private final long containersMark;
+
     private final HoldDriver driver;
     private final CompletableFuture<Void> settled = new CompletableFuture<>();
     private final CountDownLatch finished = new CountDownLatch(1);
@@ -49,7 +49,8 @@ public final class HoldHandle {
     private volatile int exitStatus = ExitStatus.NONE;
     private volatile boolean isReleaseConfirmed;
     private volatile boolean outlivesClient;
-    private volatile boolean isLeftToExpire;
+    /** Whether {@link #keep} has been called. */
+    private volatile boolean isKept;
     /** Unlike the maximum hold, any thread may move it at any time, so it is not part of the state machine. */
     private volatile Deadline timeLimit = Deadline.NONE;
 
@@ -72,6 +73,7 @@ public final class HoldHandle {
         this.engine = engine;
         this.names = names;
         this.holderThread = holderThread;
+        containersMark = engine.containers.mark();
         createdAt = engine.clock.now();
         long deadline = Math.min(createdAt + (timeout > 0 ? timeout : Constants.TRY_LOCK), Clock.NEVER);
         driver = new HoldDriver(engine, this, new HoldSpec(fields, ttl, timeout > 0, deadline, maxHold));
@@ -163,9 +165,13 @@ public final class HoldHandle {
 
     /** Returns whether the application has not released the locks, and their lease still protects its work. */
     boolean isOpen() {
-        return isLockNeeded
-                && (passedDeadline == null && status.state() == State.HELD
-                        || status().reason().equals(HoldStatus.MAX_HOLD));
+        return isLockNeeded && (passedDeadline == null && status.state() == State.HELD || hasPassedMaxHold());
+    }
+
+    /** Returns whether the locks were lost to their maximum hold, after which their lease is valid for another TTL. */
+    public boolean hasPassedMaxHold() {
+        var passed = passedDeadline;
+        return (passed != null ? passed.reason() : status.reason()).equals(HoldStatus.MAX_HOLD);
     }
 
     /** Returns whether the cluster may still have a grant that the application did not mean to leave behind. */
@@ -216,36 +222,56 @@ public final class HoldHandle {
         return isAbandoned;
     }
 
-    /** Returns whether the JVM's shutdown has begun, even if this client has not yet signaled the work to stop. */
-    public static boolean isJvmExiting() {
-        return ShutdownHook.hasShutdownBegun();
+    /** Returns whether this hold has seen a shutdown begin: that of the client, of the JVM or of a container. */
+    public boolean hasShutdownBegun() {
+        return engine.isClosed() || engine.containers.isAnyWaiting() || mayShutdownHaveInterrupted();
     }
 
     /**
-     * Handles the end of a block that a shutdown has interrupted. Work that the block handed to another thread may
-     * still be running, so the locks are then left to expire. Returns false if the caller must release them.
+     * Returns whether a shutdown may have interrupted the holder, which the holder's thread need not show any more.
+     * During the JVM's exit, any hook may do so at any time, unless a container is known to be waiting for its tasks.
+     */
+    public boolean mayShutdownHaveInterrupted() {
+        return isAbandoned
+                || mayContainerHaveInterrupted()
+                || ShutdownHook.hasShutdownBegun() && !engine.containers.isAnyWaiting();
+    }
+
+    /** Returns whether a container may have interrupted the acquiring thread. An asynchronous task has none. */
+    public boolean mayContainerHaveInterrupted() {
+        return holderThread != null && engine.containers.mayHaveInterruptedSince(containersMark);
+    }
+
+    /**
+     * Handles the end of a block that a shutdown or this client has interrupted. Work that the block handed to another
+     * thread may still be running, so it keeps its locks. Returns false if their lease no longer protects that work, and
+     * the caller must release them.
      */
     public boolean keepForOtherThreads() {
-        boolean isKept = isOpen() && ShutdownHook.canOtherThreadRun();
-        if (isKept) {
-            leaveToExpire();
+        boolean isOpen = isOpen();
+        if (isOpen) {
+            keep("a shutdown has interrupted its block");
         }
-        return isKept;
+        return isOpen;
     }
 
-    /** Reports a loss, and renews the locks only during the JVM's shutdown. The application can still release them. */
-    void leaveToExpire() {
+    /** Reports a loss, and warns that the locks are still renewed. An exit has its own report instead. */
+    void keep(String cause) {
+        if (hasPassedMaxHold()) {
+            return; // That loss has been reported and logged, and the locks expire.
+        }
         stopWork();
-        if (!isLeftToExpire && engine.isReal() && !isJvmExiting()) {
-            var message = "leaving " + String.join(", ", names) + " to expire: " + EXPIRY_ADVICE;
-            BackgroundLog.log(System.Logger.Level.WARNING, message, null);
+        if (!isKept && engine.isReal() && !ShutdownHook.hasShutdownBegun()) {
+            var message = "renewing " + String.join(", ", names) + " until it is released or this process ends: "
+                    + cause + ", and other threads may still be working under it. "
+                    + "When the work has stopped, close its HeldLock, or use `leasehold force-release`";
+            if (engine.containers.mayHaveInterruptedSince(containersMark)) {
+                BackgroundLog.printToStderr("leasehold: " + message); // The container may have shut down the logging.
+            } else {
+                BackgroundLog.log(System.Logger.Level.WARNING, message, null);
+            }
         }
-        isLeftToExpire = true;
-        driver.wake();
-    }
-
-    void wake() {
-        driver.wake();
+        isKept = true;
     }
 
     /** Like {@code release(0)}, but later holds on the same locks wait for the release to finish. */
@@ -273,7 +299,7 @@ public final class HoldHandle {
     void cancelForClose() {
         engine.loop.run(() -> {
             if (status.state() == State.WAITING) {
-                abandon();
+                abandonWait();
             } else {
                 stopWork(); // It has just been granted.
             }
@@ -287,6 +313,12 @@ public final class HoldHandle {
         }
     }
 
+    /** Like {@link #expireAfter}, but never postpones the limit, and also applies after a stop signal. */
+    public void expireAtLatestAfter(long delay) {
+        timeLimit = timeLimit.limitedBy(Deadline.after(delay, engine.clock.now(), HoldStatus.TIME_LIMIT));
+        driver.wake();
+    }
+
     public void outliveClient() {
         outlivesClient = true;
     }
@@ -295,14 +327,9 @@ public final class HoldHandle {
         return outlivesClient;
     }
 
-    /** Returns whether the locks belong to a task of {@code callAsync} that has not ended. */
-    boolean hasAsyncTask() {
-        return holderThread == null && !isLeftToExpire;
-    }
-
-    /** Returns whether running work will release the locks after it has been notified of a loss. */
+    /** Returns whether the locks belong to a task of {@code callAsync}, or to a block that a loss interrupts. */
     boolean hasTask() {
-        return hasAsyncTask() || interrupter.isArmed();
+        return holderThread == null || interrupter.isArmed();
     }
 
     /** Applies a {@code lost} response without waiting for the next renewal. Must be called on the event loop. */
@@ -325,25 +352,10 @@ public final class HoldHandle {
         open.forEach(HoldHandle::reportLoss);
     }
 
-    /** Releases the locks or cancels the wait, and reports the loss to the holder. */
-    void abandon() {
-        if (isLockNeeded) {
-            isAbandoned = true;
-            release(0);
-            if (!status.tokens().isEmpty()) {
-                reportLoss();
-            }
-        }
-    }
-
-    /** Releases the locks without reporting a loss. After an uncaught exception, the work has failed. */
-    void releaseAtExit() {
-        if (isLockNeeded) {
-            if (CrashDetector.hasMainCrashed() && exitStatus == ExitStatus.NONE) {
-                markFailed();
-            }
-            release(0);
-        }
+    /** Cancels the wait. Only the event loop may call this once the hold has started, and only while it is waiting. */
+    void abandonWait() {
+        isAbandoned = true;
+        release(0);
     }
 
     boolean isLockNeeded() {
@@ -358,7 +370,6 @@ public final class HoldHandle {
 
     /** Applies any expiry or release that other threads have flagged. Returns the current time. */
     long applyUserEvents(Hold hold) {
-        hold.isRenewalPaused = isLeftToExpire && !isJvmExiting();
         var deadline = effectiveDeadline(hold.deadline());
         long now = engine.clock.now(); // Read last, so that it is not before a deadline that has passed.
         hold.expireIfDue(deadline, now);
