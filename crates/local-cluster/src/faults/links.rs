@@ -40,6 +40,15 @@ impl Dial for FaultyDial {
         PeerLink { faults: self.faults.clone(), port: port_of(&address) }.connect(self.inner.clone(), address).boxed()
     }
 
+    fn reach(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
+        let (link, inner) = (PeerLink { faults: self.faults.clone(), port: port_of(&address) }, self.inner.clone());
+        async move {
+            link.wait_while_cut().await;
+            inner.reach(&address).await
+        }
+        .boxed()
+    }
+
     fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
         let inner = self.inner.clone();
         async move { inner.look_up(&address).await }.boxed()
@@ -69,11 +78,15 @@ struct PeerLink {
 }
 
 impl PeerLink {
-    async fn connect(self, dialer: Dialer, address: String) -> io::Result<Box<dyn ByteStream>> {
-        // Across a cut, a connection is neither accepted nor refused, so a partition does not look like an exit.
+    /// Across a cut, a connection is neither accepted nor refused, so a partition does not look like an exit.
+    async fn wait_while_cut(&self) {
         while self.faults().is_cut {
             sleep(READ_INTERVAL).await;
         }
+    }
+
+    async fn connect(self, dialer: Dialer, address: String) -> io::Result<Box<dyn ByteStream>> {
+        self.wait_while_cut().await;
         let (from_peer, to_peer) = split(dialer.dial(&address).await?);
         let (node_end, proxy_end) = duplex(CHUNK_BYTES);
         tokio::spawn(async move {

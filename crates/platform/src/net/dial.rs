@@ -21,6 +21,10 @@ use crate::token::TokenSource;
 pub trait Dial: Send + Sync + 'static {
     /// Connects to `HOST:PORT`.
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
+    /// Connects to `HOST:PORT`, and closes the connection. A transport with a handshake must omit it here.
+    fn reach(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
+        self.dial(address).map(|dialed| dialed.map(drop)).boxed()
+    }
     /// Resolves the host of `address` and waits for the result.
     fn look_up(&self, _address: String) -> BoxFuture<'static, io::Result<()>> {
         async { Ok(()) }.boxed()
@@ -77,6 +81,11 @@ impl Dial for TcpDial {
 pub(super) fn lookup_future(hosts: &AddressCache, address: String) -> BoxFuture<'static, io::Result<()>> {
     let hosts = hosts.clone();
     async move { hosts.look_up(&address).await }.boxed()
+}
+
+pub(super) fn reach_future(hosts: &AddressCache, address: String) -> BoxFuture<'static, io::Result<()>> {
+    let hosts = hosts.clone();
+    async move { hosts.connect(&address, TcpStream::connect).await.map(drop) }.boxed()
 }
 
 pub(super) async fn connect_tcp(hosts: &AddressCache, address: &str) -> io::Result<TcpStream> {
@@ -202,6 +211,11 @@ impl Dialer {
     /// Connects to `HOST:PORT`, for a protocol other than gRPC.
     pub async fn dial(&self, address: &str) -> io::Result<Box<dyn ByteStream>> {
         self.transport.dial(address.to_owned()).await
+    }
+
+    /// Succeeds if anything accepts a connection to `HOST:PORT`, even if TLS would then fail or get no response.
+    pub async fn reach(&self, address: &str) -> io::Result<()> {
+        self.transport.reach(address.to_owned()).await
     }
 
     /// Returns a channel that connects on first use and reconnects after a failure.

@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::dial::{connect_tcp, lookup_future};
+use super::dial::{connect_tcp, lookup_future, reach_future};
 use super::port::{PlaintextMode, TlsPolicy};
 use super::{ByteStream, Dial, Dialer, IoPoll, host_of};
 use crate::names::{AddressCache, parse_ip_literal};
@@ -77,6 +77,10 @@ impl Dial for ClientTlsDial {
         .boxed()
     }
 
+    fn reach(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
+        reach_future(&self.1, address)
+    }
+
     fn look_up(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
         lookup_future(&self.1, address)
     }
@@ -129,6 +133,10 @@ impl Dial for PeerDial {
             }
         }
         .boxed()
+    }
+
+    fn reach(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
+        reach_future(&self.address_cache, address)
     }
 
     fn encryption(&self) -> &'static str {
