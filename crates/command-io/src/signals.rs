@@ -1,6 +1,7 @@
 //! Handles signals that would otherwise terminate the process, and signals to forward to a command that runs under a
 //! lock.
 
+use std::fs::File;
 use std::future::poll_fn;
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -47,6 +48,9 @@ const FORWARDED_SIGNALS: [&[Signal]; 3] = [
     // A service manager sends this to get a core dump of a hung program.
     &[Signal::ABORT],
 ];
+/// Signals that are forwarded only by a process without a controlling terminal. gunicorn adds or removes a worker for
+/// each. A terminal uses them to suspend a background job, which must include this process.
+const TERMINAL_ACCESS_SIGNALS: [Signal; 2] = [Signal::TTIN, Signal::TTOU];
 
 /// A set of signal listeners. A signal that was ignored at startup (by `nohup` or a shell's `&`) stays ignored, both in
 /// this process and in its children.
@@ -70,7 +74,12 @@ impl Signals {
 
     /// Listens for the non-terminating signals that are forwarded to a command.
     pub fn for_forwarding() -> Result<Self, Failure> {
-        Self::register(&FORWARDED_SIGNALS.concat())
+        let mut signals = FORWARDED_SIGNALS.concat();
+        let has_terminal = File::open("/dev/tty").is_ok();
+        if !has_terminal {
+            signals.extend(TERMINAL_ACCESS_SIGNALS);
+        }
+        Self::register(&signals)
     }
 
     /// Listens for the signals after which a full-screen program must restore the terminal or redraw it.

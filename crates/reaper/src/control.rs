@@ -29,7 +29,7 @@ use tokio::net::unix::pipe;
 pub enum Instruction {
     /// Updates the lease deadline. All of the command's processes must have exited by then.
     Deadline(Moment),
-    /// Forwards this signal to the command's process group, unless its sender has already signaled that.
+    /// Forwards this signal, which is no stop, at once.
     Signal(Signal),
     /// Stops the command, unless the sender of the signal has already done so.
     Stop(StopRequest),
@@ -37,7 +37,7 @@ pub enum Instruction {
     Terminate(Duration),
 }
 
-/// A signal that `leasehold lock` has received.
+/// A termination signal that `leasehold lock` has received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StopRequest {
     pub signal: Signal,

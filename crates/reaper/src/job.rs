@@ -5,7 +5,6 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
 
 use leasehold_os::{self as os, Process};
-use nix::sys::signal::Signal as NamedSignal;
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, WaitStatus, getpgid, kill_process, kill_process_group};
 use rustix::termios::tcgetpgrp;
@@ -14,8 +13,11 @@ use crate::control::{MessageSender, Report};
 use crate::descendants::{Descendants, ReapOutcome};
 use crate::foreground::controlling_terminal;
 use crate::notices;
-use crate::stop::{Action, Event, JOB_CONTROL_SIGNALS, Job, Member, Notice};
+use crate::stop::{Action, Event, Job, Member, Notice};
 use crate::witness::Witness;
+
+/// The signals that `leasehold lock` turns into a [`StopRequest`](crate::control::StopRequest).
+const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 
 /// The command and its descendants.
 pub(crate) struct RunningJob {
@@ -72,8 +74,7 @@ impl RunningJob {
 
     fn witnessed_signals(&self) -> Vec<Event> {
         let received = self.witness.as_ref().map(Witness::received).unwrap_or_default();
-        let signals = NamedSignal::iterator().filter_map(|signal| Signal::from_named_raw(signal as i32));
-        let signals = signals.filter(|signal| received.contains(*signal) && !JOB_CONTROL_SIGNALS.contains(signal));
+        let signals = STOP_SIGNALS.into_iter().filter(|signal| received.contains(*signal));
         signals.map(Event::Witnessed).collect()
     }
 

@@ -1,4 +1,4 @@
-//! Finds out whether a signal to `leasehold lock` was also sent to the command's processes.
+//! Finds out whether a stop signal to `leasehold lock` was also sent to the command's processes.
 //!
 //! Docker stops a service by signaling its first process, so the signal must be forwarded. systemd signals every
 //! process of the unit, so a forwarded signal would be the command's second, which Terraform and many other programs
@@ -10,7 +10,7 @@
 //! nor can any other process of this executable: `pkill leasehold` and `kill $(pidof leasehold)` would signal it too,
 //! although they miss the command.
 //!
-//! Without a witness, as on macOS or in an image that has no `cat`, every signal is forwarded.
+//! Without a witness, as on macOS or in an image that has no `cat`, every stop signal is forwarded.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};

@@ -129,6 +129,7 @@ struct Supervisor<'a> {
     killed_by: Option<Signal>,
     /// Whether the command was killed by SIGINT or SIGQUIT while it had the terminal.
     was_interrupted: bool,
+    /// Each kind of signal that this process has received, once.
     received_signals: Vec<Signal>,
     /// Whether this process received a termination signal other than SIGHUP.
     is_stop_requested: bool,
@@ -256,7 +257,7 @@ impl<'a> Supervisor<'a> {
     }
 
     fn handle_forwarded_signal(&mut self, signal: Signal) {
-        self.received_signals.push(signal);
+        self.record_signal(signal);
         // After SIGCONT this job may be in the foreground again. If so, give the terminal back to the command.
         if signal == Signal::CONT
             && self.shares_terminal

@@ -9,7 +9,7 @@ use crate::support::processes::child_pids;
 use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, path_with_binary};
 
 /// A job that counts its signals, and cleans up until it receives SIGHUP.
-const JOB: &str = "count=0; trap 'count=$((count + 1)); echo signaled' TERM INT USR1 WINCH; trap 'is_done=1' HUP; echo ready $$; \
+const JOB: &str = "count=0; trap 'count=$((count + 1)); echo signaled' TERM INT USR1 WINCH TTIN TTOU; trap 'is_done=1' HUP; echo ready $$; \
                    while [ -z \"$is_done\" ]; do sleep 0.02; done; echo finished after $count";
 /// Runs the job as the child of a shell, which SIGTERM ends at once.
 const BEHIND_SHELL: &str = r#"sh -c 'cd . && sh -c "$JOB"; exit $?'"#;
@@ -25,21 +25,30 @@ struct Job {
 impl Job {
     /// Runs `leasehold ARGUMENTS` with both outputs in one pipe, until the job is ready.
     fn start(arguments: &str) -> Self {
+        Self::start_line(&format!("leasehold {arguments}"))
+    }
+
+    fn start_line(line: &str) -> Self {
         let cluster = Cluster::start();
         let mut shell = Command::new("sh");
-        shell.args(["-c", &format!("exec leasehold {arguments} 2>&1")]).env("JOB", JOB);
+        shell.args(["-c", &format!("exec {line} 2>&1")]).env("JOB", JOB);
         shell.env("PATH", path_with_binary()).env("LEASEHOLD_ENDPOINTS", &cluster.endpoints);
         let mut wrapper = BackgroundProcess::start(&mut shell);
         let pid = wrapper.read_line_containing("ready").trim_start_matches("ready ").parse().unwrap();
         Self { cluster, wrapper, pid }
     }
 
+    fn wait_for_witness(&self) -> Pid {
+        let find = || descendants(self.wrapper.pid().cast_signed()).into_iter().find(|pid| name(*pid) == "cat");
+        eventually("the witness", || find().is_some());
+        find().and_then(Pid::from_raw).unwrap()
+    }
+
     /// Signals every process, as systemd does. The wrapper runs only after the job has handled its signal, because
     /// the kernel would merge two signals that are pending together.
     fn broadcast(&mut self, signal: Signal) {
         let wrapper = self.wrapper.pid().cast_signed();
-        let has_witness = || descendants(wrapper).into_iter().any(|pid| name(pid) == "cat");
-        eventually("the witness", has_witness);
+        self.wait_for_witness();
         self.wrapper.signal(Signal::STOP);
         for pid in [wrapper].into_iter().chain(descendants(wrapper)) {
             let _has_exited = kill_process(Pid::from_raw(pid).unwrap(), signal);
@@ -108,9 +117,8 @@ fn further_sigterm_is_forwarded_and_does_not_kill() {
 
 #[test]
 #[cfg_attr(feature = "posix-fallbacks", ignore = "needs a witness")]
-fn signal_to_every_process_is_not_forwarded() {
-    let signals = [Signal::TERM, Signal::INT, Signal::USR1, Signal::WINCH].map(|signal| ("", signal));
-    for (flags, signal) in signals.into_iter().chain([("--signal-group", Signal::TERM)]) {
+fn stop_signal_to_every_process_is_not_forwarded() {
+    for (flags, signal) in [("", Signal::TERM), ("--signal-group", Signal::TERM), ("", Signal::INT)] {
         let mut job = Job::start(&format!(r#"lock a {flags} -- sh -c "$JOB""#));
         job.broadcast(signal);
         assert_eq!(job.finish(), (1, 0), "{flags} {signal:?}");
@@ -127,6 +135,31 @@ fn signal_to_every_process_is_not_repeated_for_job_behind_shell() {
     job.wrapper.signal(Signal::TERM);
     job.wrapper.read_line_containing("signaled");
     assert_eq!(job.finish(), (2, 143));
+}
+
+/// A signal that waited for the witness could be dropped, or merged with the next one.
+#[test]
+#[cfg_attr(feature = "posix-fallbacks", ignore = "needs a witness")]
+fn signal_that_is_no_stop_is_forwarded_regardless_of_the_witness() {
+    let mut job = Job::start(r#"lock a -- sh -c "$JOB""#);
+    for signal in [Signal::USR1, Signal::WINCH, Signal::USR1] {
+        kill_process(job.wait_for_witness(), signal).unwrap();
+        job.wrapper.signal(signal);
+        job.wrapper.read_line_containing("signaled");
+    }
+    assert_eq!(job.finish(), (3, 0));
+}
+
+/// gunicorn adds a worker for each SIGTTIN, and removes one for each SIGTTOU.
+#[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs setsid")]
+fn sigttin_and_sigttou_are_forwarded_without_a_terminal() {
+    let mut job = Job::start_line(r#"setsid leasehold lock a -- sh -c "$JOB""#);
+    for signal in [Signal::TTIN, Signal::TTIN, Signal::TTOU] {
+        job.wrapper.signal(signal);
+        job.wrapper.read_line_containing("signaled");
+    }
+    assert_eq!(job.finish(), (3, 0));
 }
 
 /// Simulates `pkill leasehold`, and `kill $(pidof leasehold)`.

@@ -8,30 +8,6 @@ use super::matcher::Decision;
 use super::{Action, Job, Member};
 use crate::control::StopRequest;
 
-/// Forwards a signal to those of its targets that its sender has not signaled.
-pub(super) fn forward<P: Copy>(decision: Decision, has_command: bool, members: &[Member<P>]) -> Vec<Action<P>> {
-    let StopRequest { signal, is_for_group } = decision.request();
-    let command_has_signal = members.iter().any(|member| member.is_command && has_signal(decision, member));
-    match (has_command && !command_has_signal, is_for_group) {
-        // These need no listing, and miss no child that is just being forked.
-        (true, true) => vec![Action::SignalGroup(signal)],
-        (true, false) => vec![Action::SignalCommand(signal)],
-        (false, _) => {
-            let targets = members.iter().filter(|member| is_target(decision, member) && !has_signal(decision, member));
-            targets.map(|member| Action::Signal(member.process, signal)).collect()
-        }
-    }
-}
-
-fn is_target<P>(decision: Decision, member: &Member<P>) -> bool {
-    if decision.request().is_for_group { member.is_in_group } else { member.is_command }
-}
-
-/// systemd misses a process that has moved to another control group, as a snap does when it starts.
-fn has_signal<P>(decision: Decision, member: &Member<P>) -> bool {
-    matches!(decision, Decision::Broadcast(_)) && member.shares_control_group
-}
-
 /// Records which processes have received which of the signals that can stop a job.
 #[derive(Debug)]
 pub(super) struct Deliveries<P> {
@@ -50,19 +26,30 @@ impl<P: Copy + Eq + std::hash::Hash> Deliveries<P> {
         self.reached.iter().any(|(sent, _)| *sent == signal)
     }
 
-    /// [Forwards](forward) a signal that can stop the job, and records the processes that it has reached.
+    /// Forwards a signal to those of its targets that its sender has not signaled.
     pub(super) fn deliver(&mut self, decision: Decision, has_command: bool, job: &impl Job<P>) -> Vec<Action<P>> {
-        let signal = decision.request().signal;
+        let (Decision::Forward(request) | Decision::Broadcast(request)) = decision;
+        let StopRequest { signal, is_for_group } = request;
+        // systemd misses a process that has moved to another control group, as a snap does when it starts.
+        let has_signal = |member: &Member<P>| decision == Decision::Broadcast(request) && member.shares_control_group;
+        let is_target = |member: &Member<P>| if is_for_group { member.is_in_group } else { member.is_command };
         let members = job.members(signal);
+        let command_has_signal = members.iter().any(|member| member.is_command && has_signal(member));
+        let actions = match (has_command && !command_has_signal, is_for_group) {
+            // These need no listing, and miss no child that is just being forked.
+            (true, true) => vec![Action::SignalGroup(signal)],
+            (true, false) => vec![Action::SignalCommand(signal)],
+            (false, _) => {
+                let targets = members.iter().filter(|member| is_target(member) && !has_signal(member));
+                targets.map(|member| Action::Signal(member.process, signal)).collect()
+            }
+        };
         if signal == Signal::TERM {
             // A further SIGTERM is a new stop, which every orphan gets once more.
             self.reached.clear();
         }
-        self.record(
-            signal,
-            members.iter().filter(|member| is_target(decision, member) || has_signal(decision, member)),
-        );
-        forward(decision, has_command, &members)
+        self.record(signal, members.iter().filter(|member| is_target(member) || has_signal(member)));
+        actions
     }
 
     /// Records that the terminal has sent `signal` to the command's process group.

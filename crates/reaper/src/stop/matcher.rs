@@ -1,4 +1,4 @@
-//! Decides whether to forward a signal, by matching it with the signals of the [witness](crate::witness). This
+//! Decides whether to forward a stop signal, by matching it with the signals of the [witness](crate::witness). This
 //! module reads no clock and sends no signal.
 
 use std::time::Duration;
@@ -14,6 +14,10 @@ const WITNESS_WAIT: Duration = Duration::from_millis(250);
 /// How long a signal of the witness waits for the same request, while `leasehold lock` is running. After that, it was
 /// meant for the witness alone, as with `pkill cat`, and must not suppress a later request.
 const REQUEST_WAIT: Duration = Duration::from_secs(1);
+/// Equal requests that are closer together than this count as one. `timeout` signals its child and then its own process
+/// group, and the kernel merges the two for a command that runs without a lock. A second Ctrl-C, which tells many
+/// programs to skip their cleanup, comes later than this.
+const MERGE_WINDOW: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Decision {
@@ -21,13 +25,6 @@ pub(crate) enum Decision {
     Forward(StopRequest),
     /// The signal was sent to every process.
     Broadcast(StopRequest),
-}
-
-impl Decision {
-    pub(crate) fn request(self) -> StopRequest {
-        let (Self::Forward(request) | Self::Broadcast(request)) = self;
-        request
-    }
 }
 
 #[derive(Debug, Default)]
@@ -40,11 +37,14 @@ pub(crate) struct StopMatcher {
 }
 
 impl StopMatcher {
-    /// Records a signal that `leasehold lock` has received. Like the kernel, this merges it with an equal one that is
-    /// still pending.
+    /// Records a signal that `leasehold lock` has received. Each request waits equally long, so the command gets its
+    /// signals at the intervals at which they were sent.
     pub(crate) fn on_request(&mut self, request: StopRequest, now: Moment, has_witness: bool) {
-        if self.requests.iter().all(|(pending, _)| *pending != request) {
-            self.requests.push((request, if has_witness { now.after(WITNESS_WAIT) } else { now }));
+        let forward_at = if has_witness { now.after(WITNESS_WAIT) } else { now };
+        let is_duplicate =
+            self.requests.iter().any(|(pending, at)| *pending == request && forward_at.since(*at) < MERGE_WINDOW);
+        if !is_duplicate {
+            self.requests.push((request, forward_at));
         }
     }
 
@@ -108,7 +108,7 @@ mod tests {
     fn request_is_forwarded_unless_the_witness_has_its_signal() {
         use Event::{Request, RequestWithoutWitness, Witnessed, WrapperAlive};
         const WITNESSED: Event = Witnessed(Signal::TERM);
-        let cases: [Case; 9] = [
+        let cases: [Case; 12] = [
             ("docker stop", &[(0, Request)], &[(250, FORWARD)]),
             ("no witness", &[(0, RequestWithoutWitness)], &[(0, FORWARD)]),
             ("systemd, main process first", &[(0, Request), (200, WITNESSED)], &[(200, BROADCAST)]),
@@ -121,12 +121,27 @@ mod tests {
             ),
             ("another signal", &[(0, Witnessed(Signal::INT)), (0, Request)], &[(250, FORWARD)]),
             ("a further signal", &[(0, WITNESSED), (0, Request), (50, Request)], &[(0, BROADCAST), (300, FORWARD)]),
-            ("timeout(1) signals the process and its group", &[(0, Request), (50, Request)], &[(250, FORWARD)]),
+            ("timeout(1) signals the process and its group", &[(0, Request), (10, Request)], &[(250, FORWARD)]),
+            (
+                "an impatient operator",
+                &[(0, Request), (20, Request), (120, Request)],
+                &[(250, FORWARD), (270, FORWARD), (370, FORWARD)],
+            ),
+            (
+                "systemctl kill, twice",
+                &[(0, Request), (10, WITNESSED), (100, Request), (110, WITNESSED)],
+                &[(10, BROADCAST), (110, BROADCAST)],
+            ),
+            (
+                "a signal to the wrapper, and then one to every process",
+                &[(0, Request), (100, Request), (100, WITNESSED)],
+                &[(100, BROADCAST), (350, FORWARD)],
+            ),
         ];
         let start = Clock::system().now();
         for (name, events, expected) in cases {
             let (mut matcher, mut decisions) = (StopMatcher::default(), Vec::new());
-            for ms in (0..5_000).step_by(50) {
+            for ms in (0..5_000).step_by(10) {
                 let now = start.after(Duration::from_millis(ms));
                 for (_, event) in events.iter().filter(|(at, _)| *at == ms) {
                     match *event {

@@ -10,8 +10,8 @@
 //!    because its deadline belongs to its sender.
 //! 4. All processes get SIGTERM and then SIGKILL if the command ends without a stop, if the lease is about to expire,
 //!    or if `leasehold lock` requests it. If `leasehold lock` dies, they get SIGKILL at once.
-//! 5. Any other signal goes to the command's process group, again unless it was sent to every process. It is never a
-//!    stop.
+//! 5. Any other signal is forwarded at once. Programs count such signals, for example to add a worker for each, and the
+//!    witness cannot count.
 //!
 //! No state means that the job has ended. Only the kernel's `wait` decides that ([`crate::descendants`]).
 
@@ -21,7 +21,7 @@ use std::time::Duration;
 use leasehold_client::clock::Moment;
 use rustix::process::Signal;
 
-use crate::control::{Instruction, Report, StopRequest};
+use crate::control::{Instruction, Report};
 use crate::descendants::Backoff;
 use crate::margins::SignalMargins;
 
@@ -33,15 +33,15 @@ mod tests;
 use delivery::Deliveries;
 use matcher::StopMatcher;
 
-/// The signals that `leasehold lock` turns into an [`Instruction::Stop`].
-const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
-/// These are forwarded without waiting for the witness: they must stay in order, and a second one does no harm.
-pub(crate) const JOB_CONTROL_SIGNALS: [Signal; 2] = [Signal::TSTP, Signal::CONT];
 /// The delay between the command's exit and SIGTERM to the processes that it left behind. The last process of a
 /// pipeline may still be writing its output.
 const LEFTOVER_TERM_DELAY: Duration = Duration::from_millis(200);
 /// The delay between SIGTERM and SIGKILL for leftover processes.
 const LEFTOVER_KILL_DELAY: Duration = Duration::from_secs(1);
+/// How often the witness is read while a request waits for it. Between two readings, the witness records a signal only
+/// once, and requests that become due are forwarded together, so the kernel may merge them. This interval is therefore
+/// well below the shortest gap between two requests that the [`matcher`] keeps apart.
+const WITNESS_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long processes may outlive a stopped command, or SIGKILL, before they are reported.
 const NOTICE_DELAY: Duration = Duration::from_secs(2);
 
@@ -128,8 +128,6 @@ pub(crate) struct StopMachine<P> {
     deadline: Moment,
     margins: SignalMargins,
     matcher: StopMatcher,
-    /// Matches the signals that are never a stop. They are kept apart, so that they cannot delay a stop or its decision.
-    other_signals: StopMatcher,
     deliveries: Deliveries<P>,
     has_command: bool,
     /// The signal that ended the command.
@@ -148,7 +146,6 @@ impl<P: Copy + Eq + Hash> StopMachine<P> {
             deadline,
             margins,
             matcher: StopMatcher::default(),
-            other_signals: StopMatcher::default(),
             deliveries: Deliveries::default(),
             has_command: true,
             fatal_signal: None,
@@ -164,13 +161,11 @@ impl<P: Copy + Eq + Hash> StopMachine<P> {
             Event::Instruction(Instruction::Deadline(deadline)) => {
                 self.deadline = deadline;
                 self.matcher.on_wrapper_alive(now);
-                self.other_signals.on_wrapper_alive(now);
-            }
-            Event::Instruction(Instruction::Signal(signal)) if !JOB_CONTROL_SIGNALS.contains(&signal) => {
-                self.other_signals.on_request(StopRequest { signal, is_for_group: true }, now, job.has_witness());
             }
             Event::Instruction(Instruction::Signal(signal)) if self.has_command => {
-                return vec![Action::SignalGroup(signal)];
+                // These two would suspend each of the command's children that has no handler for them.
+                let is_for_command = [Signal::TTIN, Signal::TTOU].contains(&signal);
+                return vec![if is_for_command { Action::SignalCommand(signal) } else { Action::SignalGroup(signal) }];
             }
             Event::Instruction(Instruction::Signal(_)) => {}
             Event::Instruction(Instruction::Stop(request)) => {
@@ -178,8 +173,7 @@ impl<P: Copy + Eq + Hash> StopMachine<P> {
                 return vec![Action::Report(Report::StopReceived)];
             }
             Event::Instruction(Instruction::Terminate(grace)) => return self.terminate(now, grace),
-            Event::Witnessed(signal) if STOP_SIGNALS.contains(&signal) => self.matcher.on_witnessed(signal),
-            Event::Witnessed(signal) => self.other_signals.on_witnessed(signal),
+            Event::Witnessed(signal) => self.matcher.on_witnessed(signal),
             Event::CommandSuspended(signal) => {
                 self.was_suspended = true;
                 // `kill %1` sends SIGTERM and SIGCONT. The command resumes while the SIGTERM still waits for the witness,
@@ -207,11 +201,6 @@ impl<P: Copy + Eq + Hash> StopMachine<P> {
     /// Returns the actions that are due.
     pub(crate) fn on_time(&mut self, now: Moment, job: &impl Job<P>) -> Vec<Action<P>> {
         let mut actions = Vec::new();
-        while let Some(decision) = self.other_signals.take_decision(now) {
-            if self.has_command {
-                actions.extend(delivery::forward(decision, true, &job.members(decision.request().signal)));
-            }
-        }
         while let Some(decision) = self.matcher.take_decision(now) {
             actions.extend(self.deliveries.deliver(decision, self.has_command, job));
             if self.has_command && self.was_suspended {
@@ -259,17 +248,18 @@ impl<P: Copy + Eq + Hash> StopMachine<P> {
         actions
     }
 
-    /// Returns the time until [`Self::on_time`] has something to do, unless a stop is undecided.
+    /// Returns the time until [`Self::on_time`] may have something to do.
     pub(crate) fn next_delay(&self, now: Moment) -> Duration {
         let lease_left = self.deadline.since(now);
         let until_sigterm = lease_left.saturating_sub(self.margins.sigterm);
-        match self.phase {
+        let delay = match self.phase {
             Phase::Draining(at) if now < at => at.since(now).min(until_sigterm),
             Phase::Stopping { .. } if now < self.list_at => self.list_at.since(now).min(until_sigterm),
             Phase::Running | Phase::Draining(_) | Phase::Stopping { .. } => until_sigterm,
             Phase::Terminating(at) => at.since(now).min(lease_left.saturating_sub(self.margins.sigkill)),
             Phase::Killing { .. } => self.list_at.since(now),
-        }
+        };
+        if self.matcher.has_request() { delay.min(WITNESS_POLL_INTERVAL) } else { delay }
     }
 
     fn is_stopped(&self) -> bool {

@@ -179,11 +179,14 @@ const CASES: &[Case] = {
         ("the pid of a reaped command is not signaled", &["job"],
             &[(0, Key(INT)), (1_000, GETS_USR1), (1_000, Gets(HUP))],
             &[(200, To("job", CONT)), (1_250, To("job", HUP)), (2_200, STOPPING)]),
-        ("SIGUSR1 to the wrapper", &["child"], &[(0, GETS_USR1)], &[(250, SignalGroup(USR1))]),
-        ("systemctl kill with SIGUSR1", &["child", "snap"], &[(0, GETS_USR1), (50, Witness(USR1)), (1_000, GETS_USR1)],
-            &[(50, To("snap", USR1)), (1_250, SignalGroup(USR1))]),
+        ("each SIGUSR1 is forwarded at once", &["child"], &[(0, GETS_USR1), (0, GETS_USR1), (100, GETS_USR1)],
+            &[(0, SignalGroup(USR1)), (0, SignalGroup(USR1)), (100, SignalGroup(USR1))]),
         ("a fatal SIGUSR1 is no stop", &["helper"], &[(0, GETS_USR1), (300, Ends(Some(USR1))), (550, Exits("helper"))],
-            &[(250, SignalGroup(USR1)), (500, LEFTOVERS), (500, TerminateAll)]),
+            &[(0, SignalGroup(USR1)), (500, LEFTOVERS), (500, TerminateAll)]),
+        ("SIGTTIN suspends no child", &["child"], &[(0, Other(Event::Instruction(Instruction::Signal(Signal::TTIN))))],
+            &[(0, SignalCommand(Signal::TTIN))]),
+        ("a second Ctrl-C follows the first", &[], &[(0, Gets(INT)), (100, Gets(INT))],
+            &[(250, SignalGroup(INT)), (350, SignalGroup(INT))]),
         ("the lease expires", &[], &[(0, RenewalsFail), (5_800, Ends(None))],
             &[(5_000, Action::Report(Report::LeaseExpiring)), (5_000, TerminateAll), (5_750, KillAll)]),
         ("the lease expires during a stop", &["job"], &[(0, RenewalsFail), (0, Key(INT)), (5_800, Exits("job"))],
@@ -203,6 +206,24 @@ fn events_cause_the_actions_of_the_table() {
     for (name, children, steps, expected) in CASES {
         assert_eq!(run(children, steps), *expected, "{name}");
     }
+}
+
+/// The reaper sleeps as long as `next_delay` allows. Two signals that it sent together would merge in the kernel.
+#[test]
+fn repeated_stop_signals_keep_their_interval() {
+    let start = Clock::system().now();
+    let at = |ms| start.after(Duration::from_millis(ms));
+    let job = FakeJob { chain: vec!["command"], can_list: true };
+    let mut machine = StopMachine::new(start, start.after(TTL), SignalMargins::from_ttl(TTL));
+    let stop = Event::Instruction(Instruction::Stop(StopRequest { signal: TERM, is_for_group: false }));
+    machine.on_event(stop, at(0), &job);
+    machine.on_event(stop, at(30), &job);
+    let (mut now, mut forwarded) = (at(30), Vec::new());
+    while now < at(1_000) {
+        forwarded.extend(machine.on_time(now, &job).into_iter().map(|action| (now, action)));
+        now = now.after(machine.next_delay(now));
+    }
+    assert_eq!(forwarded, [(at(250), Action::SignalCommand(TERM)), (at(280), Action::SignalCommand(TERM))]);
 }
 
 #[test]
