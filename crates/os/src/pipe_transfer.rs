@@ -1,6 +1,6 @@
-//! Passes pipes to the reaper, over a socket that is its stdin until it has received them.
+//! Passes pipes or sockets to a child, over a socket that is its stdin until it has received them.
 //!
-//! command-fds would let the reaper inherit the pipes, but has no receiving side. Taking over an inherited descriptor
+//! command-fds would let the child inherit the pipes, but has no receiving side. Taking over an inherited descriptor
 //! needs either `unsafe` code or `/proc`, which a container may lack.
 
 use std::io::{self, IoSlice, IoSliceMut};
@@ -18,16 +18,19 @@ use rustix::net::{
 };
 use rustix::stdio::dup2_stdin;
 
+/// The most descriptors in one transfer, including stdin.
+const DESCRIPTORS_MAX: usize = 4;
 /// Linux limits a user's descriptors in transit to the limit on open files. Hundreds of commands that start at once can
 /// exceed it until their reapers run, so sending is retried.
 const SEND_RETRIES_MAX: u32 = 500;
 const SEND_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// Returns the stdin for a process that calls [`receive_pipes`]. That call replaces it with `stdin`.
-pub fn offer_pipes(stdin: BorrowedFd<'_>, pipes: [BorrowedFd<'_>; 3]) -> io::Result<Stdio> {
+pub fn offer_pipes<const N: usize>(stdin: BorrowedFd<'_>, pipes: [BorrowedFd<'_>; N]) -> io::Result<Stdio> {
+    const { assert!(N < DESCRIPTORS_MAX) };
     let (sender, receiver) = UnixStream::pair()?;
-    let descriptors = [&[stdin][..], &pipes].concat();
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(4))];
+    let descriptors = [&pipes[..], &[stdin]].concat();
+    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut control = SendAncillaryBuffer::new(&mut space);
     control.push(SendAncillaryMessage::ScmRights(&descriptors));
     let mut retries = 0;
@@ -42,16 +45,17 @@ pub fn offer_pipes(stdin: BorrowedFd<'_>, pipes: [BorrowedFd<'_>; 3]) -> io::Res
 }
 
 /// The pipes are close-on-exec only once this returns, so no other thread may spawn a process in the meantime.
-pub fn receive_pipes() -> io::Result<[OwnedFd; 3]> {
-    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(4))];
+pub fn receive_pipes<const N: usize>() -> io::Result<[OwnedFd; N]> {
+    let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(DESCRIPTORS_MAX))];
     let mut control = RecvAncillaryBuffer::new(&mut space);
     recvmsg(io::stdin(), &mut [IoSliceMut::new(&mut [0; 16])], &mut control, RecvFlags::empty())?;
-    let descriptors: Vec<OwnedFd> = match control.drain().next() {
+    let mut descriptors: Vec<OwnedFd> = match control.drain().next() {
         Some(RecvAncillaryMessage::ScmRights(descriptors)) => descriptors.collect(),
         _ => Vec::new(),
     };
-    let [stdin, pipes @ ..]: [OwnedFd; 4] =
-        descriptors.try_into().map_err(|_| io::Error::other("did not receive the expected pipes"))?;
+    let (Some(stdin), Ok(pipes)) = (descriptors.pop(), <[OwnedFd; N]>::try_from(descriptors)) else {
+        return Err(io::Error::other("did not receive the expected pipes"));
+    };
     dup2_stdin(stdin)?;
     pipes.iter().try_for_each(|pipe| fcntl_setfd(pipe, FdFlags::CLOEXEC))?;
     Ok(pipes)

@@ -1,11 +1,12 @@
 //! `leasehold launch`: prepares its own process, then execs the command.
 //!
-//! It sets a parent-death signal, so that the command dies even if all Leasehold processes are killed at the same time.
-//! If the command should have the terminal, its process group is moved to the foreground before the exec, because the
-//! command may access the terminal immediately.
+//! It sets a parent-death signal and arms the [kill switch](crate::kill_switch), so that the command and its process
+//! group die even if all Leasehold processes are killed at the same time. If the command should have the terminal, its
+//! process group is moved to the foreground before the exec, because the command may access the terminal immediately.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
+use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt;
 use std::process::{Command, ExitCode};
 use std::{env, io};
@@ -17,6 +18,7 @@ use rustix::process::{Pid, Signal, getpgrp, getppid};
 use rustix::termios::tcgetpgrp;
 
 use super::foreground::{controlling_terminal, make_foreground};
+use super::kill_switch::KillSwitch;
 use super::{ReaperArgs, report_exec_failure};
 
 /// systemd variables that hold the pid of the process they are meant for.
@@ -49,9 +51,10 @@ pub struct LaunchArgs {
 
 impl LaunchArgs {
     /// Builds the command that runs `leasehold launch`.
-    pub(super) fn command(args: &ReaperArgs) -> io::Result<Command> {
+    pub(super) fn command(args: &ReaperArgs, kill_switch: &KillSwitch) -> io::Result<Command> {
         let mut launch = Command::new(os::current_exe()?);
         launch.arg0("leasehold").args(["launch", "--parent", &std::process::id().to_string()]);
+        launch.stdin(kill_switch.offer(io::stdin().as_fd())?);
         launch.args(["--instead-of", &args.parent.to_string()]);
         if let Some(wrapper_group) = args.home {
             launch.args(["--home", &wrapper_group.to_string()]);
@@ -70,6 +73,10 @@ pub fn run(args: &LaunchArgs) -> ExitCode {
     os::set_parent_death_signal(Signal::KILL);
     if getppid() != Pid::from_raw(args.parent) {
         return Exit::Internal.into();
+    }
+    if let Err(error) = KillSwitch::receive_and_arm() {
+        output_queue::start_for_stderr();
+        return Exit::Custom(report_exec_failure(program, &error)).into();
     }
     if let Some(wrapper_group) = args.home
         && let Some(terminal) = controlling_terminal()

@@ -3,7 +3,8 @@
 //! The reaper starts the command and terminates it together with all its descendants, regardless of their session or
 //! process group. As a child subreaper, it adopts any orphans among them. It tracks the lease deadline itself, so the
 //! command is terminated in time even if `leasehold lock` is stopped or starved of CPU. It detects the death of
-//! `leasehold lock` through EOF on a pipe and a parent-death signal. The reaper exits once no descendant is left.
+//! `leasehold lock` through EOF on a pipe and a parent-death signal. The reaper exits once no descendant is left. If
+//! it is killed before that, the kernel kills the command's process group.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -29,6 +30,7 @@ pub mod control;
 pub mod descendants;
 pub mod foreground;
 mod job;
+mod kill_switch;
 mod launch;
 mod margins;
 mod notices;
@@ -38,6 +40,7 @@ mod witness;
 
 use control::Report;
 use job::RunningJob;
+use kill_switch::KillSwitch;
 pub use launch::{LaunchArgs, run as launch};
 pub use margins::SignalMargins;
 use release::Takeover;
@@ -158,7 +161,8 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
     if getppid() != parent {
         return Err(Failure::internal("`leasehold reaper` is internal: only `leasehold lock` can start it"));
     }
-    let started = spawn_command(&args);
+    let kill_switch = KillSwitch::new().map_err(|error| failed("sockets", error))?;
+    let started = spawn_command(&args, &kill_switch);
     // Leave the command as the only holder of its stdin and stdout, so that closing them takes effect.
     detach_stdio();
     let command_pid = match started {
@@ -201,6 +205,7 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
             never = &mut renewing, if has_wrapper_died => match never {},
         }
     }
+    kill_switch.disarm();
     if is_control_pipe_closed || received == Some(None) || getppid() != parent {
         takeover.release_locks().await;
     }
@@ -209,10 +214,10 @@ async fn run_reaper(args: ReaperArgs) -> Result<Exit, Failure> {
 
 /// Starts the command in a new process group. On failure, prints the reason and returns the exit code that a shell
 /// would use.
-fn spawn_command(args: &ReaperArgs) -> Result<Pid, u8> {
+fn spawn_command(args: &ReaperArgs, kill_switch: &KillSwitch) -> Result<Pid, u8> {
     let Some(program) = args.command.first() else { return Err(127) };
     // The `Child` can be dropped: the reaper waits for the command along with all its other children.
-    let started = LaunchArgs::command(args).and_then(|mut launch| launch.process_group(0).spawn());
+    let started = LaunchArgs::command(args, kill_switch).and_then(|mut launch| launch.process_group(0).spawn());
     started.map(|child| Pid::from_child(&child)).map_err(|error| report_exec_failure(program, &error))
 }
 

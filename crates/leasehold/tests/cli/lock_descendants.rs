@@ -1,6 +1,8 @@
 //! Tests that no descendant of a command outlives its lock, whichever process is killed or stopped.
 
-use std::process::Command;
+use std::fs;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -195,23 +197,46 @@ fn wrapper_kills_descendants_and_releases_lock_when_reaper_is_killed() {
     assert_eq!(fixture.cluster.holder_count("a"), 0);
 }
 
-/// Simulates `pkill -9 leasehold`.
+/// Simulates `pkill -9 -f leasehold`. The parent-death signal ends only the shell, not its child.
 #[test]
-#[cfg_attr(feature = "posix-fallbacks", ignore = "needs a parent-death signal")]
-fn command_dies_when_wrapper_and_reaper_are_both_killed() {
+#[cfg_attr(any(feature = "posix-fallbacks", not(target_os = "linux")), ignore = "needs Linux's F_SETSIG")]
+fn process_group_dies_when_wrapper_and_reaper_are_both_killed() {
+    // The child ignores SIGIO, and closes every descriptor. Its sleep is bounded, in case nothing kills it.
+    let child = r#"trap "" TERM INT HUP IO; echo $$; for n in {0..254}; do eval "exec $n>&-"; done; exec sleep 100"#;
+    let script = format!("bash -c '{child}'; exit");
     let cluster = Cluster::start();
-    // Bound the sleep, in case nothing kills the command.
-    let script = "echo $LEASEHOLD_TOKEN; trap '' TERM INT HUP; exec sleep 100";
-    let mut wrapper = BackgroundProcess::start(&mut cluster.command(["lock", "a", "--", "sh", "-c", script]));
-    let token = wrapper.read_line();
-    let reaper = child_pids(wrapper.pid());
-    // Stop the wrapper first, so that neither process can react to the other's death.
-    wrapper.signal(Signal::STOP);
-    for process in reaper {
-        kill_process(Pid::from_raw(process).unwrap(), Signal::KILL).unwrap();
+    for (verb, name, is_wrapper_first) in [("lock", "a", true), ("lock", "b", false), ("elect", "c", true)] {
+        let mut wrapper = BackgroundProcess::start(&mut cluster.command([verb, name, "--", "sh", "-c", &script]));
+        let child: i32 = wrapper.read_line().parse().unwrap();
+        let is_sleeping = || fs::read_to_string(format!("/proc/{child}/comm")).unwrap() == "sleep\n";
+        eventually("the child's exec", is_sleeping);
+        let (wrapper_pid, reaper_pid) = (wrapper.pid().cast_signed(), child_pids(wrapper.pid())[0]);
+        let pids = if is_wrapper_first { [wrapper_pid, reaper_pid] } else { [reaper_pid, wrapper_pid] };
+        // Stop both first, so that neither process reacts to the other's death. The kernel resumes the reaper once it
+        // is an orphan, so it can still exit before its signal.
+        for signal in [Signal::STOP, Signal::KILL] {
+            for pid in pids {
+                let _has_exited = kill_process(Pid::from_raw(pid).unwrap(), signal);
+            }
+        }
+        eventually(&format!("the end of the child of `{verb} {name}`"), || !is_alive(child));
+        assert_eq!(wrapper.wait().code, 137);
     }
-    eventually("the end of the command", || pids_under_lock(&cluster.endpoints, &token).is_empty());
-    wrapper.signal(Signal::KILL);
+}
+
+/// The outsider is no descendant, so it is not part of the job.
+#[test]
+#[cfg_attr(feature = "posix-fallbacks", ignore = "needs a subreaper")]
+fn normal_exit_spares_outsider_in_the_process_group() {
+    let cluster = Cluster::start();
+    let mut command = cluster.command(["lock", "a", "--", "sh", "-c", "echo $$; exec cat"]);
+    let mut wrapper = BackgroundProcess::start(command.stdin(Stdio::piped()));
+    let group = wrapper.read_line().parse().unwrap();
+    let outsider = BackgroundProcess::start(Command::new("sleep").arg("100").process_group(group));
+    drop(wrapper.child.stdin.take());
+    assert_eq!(wrapper.wait().code, 0);
+    outsider.signal(Signal::TERM);
+    assert_eq!(outsider.wait().code, 143, "the outsider must not have got SIGKILL");
 }
 
 /// A stopped wrapper can neither renew the lease nor notice that it is expiring.

@@ -7,8 +7,10 @@ use rustix::process::{Pid, Signal, geteuid, kill_process};
 use crate::support::processes::child_pids;
 use crate::support::{BackgroundProcess, Cluster, eventually, is_alive, path_with_binary, report_skipped};
 
-/// Without this capability, root cannot signal another user's process, which has the effect of `sudo`.
-const WITHOUT_CAP_KILL: &str = "setpriv --bounding-set -kill --inh-caps -kill";
+/// An ordinary user who can start a process as another user but cannot signal it, as with `sudo`. The third capability
+/// lets that user run a binary in root's home directory.
+const AS_ORDINARY_USER: &str = "setpriv --reuid 65533 --regid 65533 --clear-groups \
+                                --inh-caps +setuid,+setgid,+dac_override --ambient-caps +setuid,+setgid,+dac_override";
 const OTHER_USERS_JOB: &str =
     "setpriv --reuid 65534 --regid 65534 --clear-groups sh -c 'echo ready $$; exec sleep 200'";
 const SURVIVOR_NOTICE: &str = "still running after SIGKILL: ";
@@ -56,13 +58,13 @@ fn process_whose_name_is_not_utf8_is_stopped() {
 
 #[test]
 fn process_that_cannot_be_killed_keeps_the_lock() {
-    if !can_use(WITHOUT_CAP_KILL) {
+    if !can_use(AS_ORDINARY_USER) {
         return;
     }
     let cluster = Cluster::start();
     let mut wrappers = Vec::new();
     for (name, flags) in [("a", "--max-hold 1s"), ("killed-wrapper", ""), ("killed-reaper", "")] {
-        let line = format!("{WITHOUT_CAP_KILL} leasehold lock {name} --ttl 3s {flags} -- {OTHER_USERS_JOB}");
+        let line = format!("{AS_ORDINARY_USER} leasehold lock {name} --ttl 3s {flags} -- {OTHER_USERS_JOB}");
         let (mut wrapper, pid) = start(&cluster, &line);
         match name {
             "killed-wrapper" => {
@@ -84,6 +86,22 @@ fn process_that_cannot_be_killed_keeps_the_lock() {
         assert_eq!(wrapper.wait().code, code, "{name}");
         eventually("the release", || cluster.holder_count(name) == 0);
     }
+}
+
+#[test]
+#[cfg_attr(feature = "posix-fallbacks", ignore = "needs Linux's F_SETSIG")]
+fn process_group_of_ordinary_user_dies_when_reaper_of_suspended_wrapper_is_killed() {
+    if !can_use(AS_ORDINARY_USER) {
+        return;
+    }
+    let cluster = Cluster::start();
+    let job = "sh -c 'sleep 200 & echo ready $!; wait'";
+    let (wrapper, pid) = start(&cluster, &format!("{AS_ORDINARY_USER} leasehold lock a -- {job}"));
+    wrapper.signal(Signal::STOP);
+    kill(child_pids(wrapper.pid())[0]);
+    eventually("the end of the shell's child", || !is_alive(pid));
+    wrapper.signal(Signal::CONT);
+    assert_eq!((wrapper.wait().code, cluster.holder_count("a")), (70, 0));
 }
 
 #[test]

@@ -14,10 +14,12 @@ use rustix::param::linux_execfn;
 use rustix::process::{Signal, getpid, set_child_subreaper, set_parent_process_death_signal};
 
 mod fd_passing;
+mod kill_on_close;
 mod notify;
 mod processes;
 mod sockets;
 
+pub use kill_on_close::kill_group_on_peer_close;
 pub use notify::start_relay as start_notify_relay;
 pub use processes::{
     Process, command_line, ignored_signals, parent_of, pending_signals, process_table, run_state, shares_control_group,

@@ -3,12 +3,13 @@
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::os::unix::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 use std::time::Duration;
 
-use rustix::process::{Signal, getpid, getppid, kill_process};
+use rustix::process::{Pid, Signal, getpid, getppid, kill_process};
 
 mod processes;
 
@@ -30,6 +31,11 @@ pub fn can_adopt_orphans() -> bool {
 
 /// Does nothing: POSIX has no parent-death signal.
 pub fn set_parent_death_signal(_: Signal) {}
+
+/// Fails: POSIX cannot choose the signal for an event of a socket.
+pub fn kill_group_on_peer_close(_: BorrowedFd<'_>, _: Pid) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
 
 /// Kills this process soon after its parent exits. If it is stopped, it must lead a process group: the kernel resumes a
 /// group that becomes orphaned.
