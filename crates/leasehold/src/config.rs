@@ -222,10 +222,11 @@ impl Settings {
             return Err(ConfigError::new("bootstrap-require-tokens", problem));
         }
         let rehearse_from = args.rehearse_from.or(file.rehearse_from);
+        let is_loopback_only = listen_addresses.iter().all(|address| is_loopback(address));
         // Empty nodes may replace a lost cluster whose clients still hold locks, which only an operator can determine.
         // That is likely if other machines can connect.
-        let bootstrap = args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || rehearse_from.is_some())
-            && listen_addresses.iter().all(|address| is_loopback(address));
+        let bootstrap =
+            args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || rehearse_from.is_some()) && is_loopback_only;
         if let Some(path) = &args.cluster_size_file {
             let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
             read_cluster_size(path).map_err(invalid)?;
@@ -281,6 +282,7 @@ impl Settings {
             console_password,
             security,
             is_plaintext_exposed,
+            is_exposed_without_peers: is_standalone && !is_loopback_only,
             ..FrontendOptions::default()
         };
         if let Some(file) = &args.test_faults {

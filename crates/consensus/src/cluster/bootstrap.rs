@@ -17,6 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::apply::published::PublishedState;
 use crate::cluster::init::InitError;
 use crate::cluster::join::reason_to_delay_join;
+use crate::cluster::peer_lists::check_same_peers;
 use crate::cluster::peer_survey::{PeerResponses, PeerSurvey};
 use crate::cluster::voter_status::VoterStatus;
 use crate::leader::bootstrap_command::BootstrapCommand;
@@ -212,6 +213,9 @@ impl Bootstrap {
                 [] => INIT_ADVICE.to_owned(),
                 peers => format!("{INIT_ADVICE}. Both need all peers; unreachable: {}", peers.join("; ")),
             });
+        }
+        if let Err(reason) = check_same_peers(&self.options, &survey.responses) {
+            return BootstrapStep::Blocked(reason);
         }
         if let Some(reason) = missing_peers {
             return BootstrapStep::Waiting(reason);

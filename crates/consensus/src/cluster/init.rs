@@ -6,16 +6,17 @@
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, LEVEL_SERVING_MIN};
 use tonic::Code;
 
 use crate::cluster::bootstrap::Bootstrap;
+use crate::cluster::old_nodes::OldNodeSurvey;
+use crate::cluster::peer_lists::check_same_peers;
 use crate::cluster::peer_survey::{PeerResponses, PeerSurvey};
 use crate::leader::bootstrap_command::initial_counter;
 use crate::leader::probe;
-use crate::storage::backup::{Backup, parse_cluster_id};
+use crate::storage::backup::parse_cluster_id;
 use crate::storage::init_record::InitOutcome;
 use crate::storage::restore_options::{RestoreChecksum, RestoreOptions};
 use crate::transport::ConnectionPurpose;
@@ -107,35 +108,35 @@ impl Bootstrap {
             // The same restore has begun there. Only that node can report whether it has finished.
             return if restore.is_some() { self.forward_init(*node, response, restore).await } else { Ok(outcome) };
         }
+        // Before forwarding, because the lowest node compares only the nodes in its own list, which may omit this one.
+        check_same_peers(&self.options, &survey.responses).map_err(InitError::Rejected)?;
         let lowest = survey.responses.first_key_value().filter(|(node, _)| **node < self.options.node_id);
         if let Some((node, response)) = lowest {
             return self.forward_init(*node, response, restore).await;
         }
         // A rehearsal replaces nothing, and never contacts the cluster of its backup.
-        if let Some(backup) = restore.and_then(|restore| restore.backup.as_ref())
-            && !self.identity.is_rehearsal()
-            && let Some(member) = self.find_old_member(backup).await
-        {
-            return member.into_outcome(restore);
+        let backup = restore.and_then(|restore| restore.backup.as_ref()).filter(|_| !self.identity.is_rehearsal());
+        let mut old_nodes = OldNodeSurvey::default();
+        if let Some(backup) = backup {
+            old_nodes = OldNodeSurvey::run(backup, &self.transport).await;
+            let responses = old_nodes.responses.iter();
+            let mut members =
+                responses.filter_map(|(address, response)| ClusterMember::from_response(address, response));
+            if let Some(member) = members.find(|member| member.cluster == backup.cluster) {
+                return member.into_outcome(restore);
+            }
         }
         if let Some(reason) = survey.describe_missing_peers() {
             return Err(InitError::Unavailable(reason));
         }
+        // Only now, because a peer that is still starting cannot be identified either, and may be in the backup under
+        // another name.
+        old_nodes.check_all_identified().map_err(InitError::Rejected)?;
         self.decide(restore, &survey.responses).await
     }
 
     fn as_member_of(&self, cluster: ClusterId) -> ClusterMember {
         ClusterMember { cluster, node: self.options.node_id, address: self.options.peer_address.clone() }
-    }
-
-    /// Looks for the backup's cluster at its addresses outside `--peers`. A restored cluster shuts the old one down, so
-    /// restoring last night's backup in a second installation would be an outage in the first.
-    async fn find_old_member(&self, backup: &Backup) -> Option<ClusterMember> {
-        let addresses = backup.addresses().filter(|address| !self.transport.address_book.is_configured(address));
-        let requests = addresses.map(|address| async move {
-            ClusterMember::from_response(address, &self.transport.identify_distant(address).await.ok()?)
-        });
-        join_all(requests).await.into_iter().flatten().find(|member| member.cluster == backup.cluster)
     }
 
     /// There is no cycle: a request goes to a lower number, or to a member, which never forwards it.

@@ -11,6 +11,8 @@ pub(crate) mod changes;
 pub(crate) mod grace_period;
 pub(crate) mod init;
 pub(crate) mod join;
+mod old_nodes;
+mod peer_lists;
 pub(crate) mod peer_survey;
 pub(crate) mod removal_watch;
 pub(crate) mod remove;

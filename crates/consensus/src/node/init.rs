@@ -24,6 +24,12 @@ impl Node {
         }
     }
 
+    /// Returns whether the data directory belongs to a cluster, even if none of its entries is applied yet.
+    #[must_use]
+    pub fn has_cluster(&self) -> bool {
+        self.instance().identity.get().cluster.is_some()
+    }
+
     /// Returns what to run if this node is empty, has found no cluster, and will not form one by itself.
     #[must_use]
     pub fn awaiting_init_reason(&self) -> Option<String> {

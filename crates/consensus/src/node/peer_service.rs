@@ -229,6 +229,7 @@ impl Peer for PeerService {
             membership_at: committed.log_id().map(|id| id.index),
             voters: committed.membership().voter_ids().map(|id| id.0).collect(),
             listed: book.configured_nodes(),
+            listed_addresses: book.configured_addresses().values().cloned().collect(),
             awaited,
             replaced,
             encryption: self.transport.tls_mode().to_owned(),

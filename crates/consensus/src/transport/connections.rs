@@ -32,6 +32,8 @@ pub(crate) const PEER_MESSAGE_BYTES_MAX: usize = 32 << 20;
 const CONNECT_TIMEOUT: Duration = ROUND_TRIP_MAX.saturating_mul(4);
 /// On a fast network, a node that does not respond within this time counts as unreachable.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_millis(500);
+/// The same for an address whose round trip is not measured.
+const DISTANT_TIMEOUT: Duration = call_timeout(IDENTIFY_TIMEOUT, ROUND_TRIP_MAX);
 const PROBE_INTERVAL: Duration = Duration::from_millis(10);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -182,8 +184,12 @@ impl Transport {
 
     /// Like `identify`, for an address whose round trip is not measured. It allows for the longest one.
     pub(crate) async fn identify_distant(&self, address: &str) -> Result<pb::IdentifyResponse> {
-        let timeout = call_timeout(IDENTIFY_TIMEOUT, ROUND_TRIP_MAX);
-        self.identify_within(address, pb::IdentifyRequest::default(), timeout).await
+        self.identify_within(address, pb::IdentifyRequest::default(), DISTANT_TIMEOUT).await
+    }
+
+    /// Returns whether a connection to `address` is established, whatever listens there. No handshake follows.
+    pub(crate) async fn accepts_connections(&self, address: &str) -> bool {
+        matches!(tokio::time::timeout(DISTANT_TIMEOUT, self.dialer.reach(address)).await, Ok(Ok(())))
     }
 
     async fn identify_within(
@@ -212,10 +218,7 @@ impl Transport {
 
     /// Like `is_member_at`, but returns the member's client address, or the reason for the failure.
     pub(super) async fn verify_member_at(&self, address: &str, id: RaftId, member: &Member) -> Result<String, String> {
-        let response = self.identify(address).await.map_err(|status| match status.source() {
-            Some(cause) => net::root_cause(cause),
-            None => status.message().to_owned(),
-        })?;
+        let response = self.identify(address).await.map_err(|status| describe_failure(&status))?;
         if is_from_member(&response, id, member) {
             return Ok(response.address);
         }
@@ -273,6 +276,14 @@ impl Transport {
             .initial_stream_window_size(8 << 20)
             .initial_connection_window_size(16 << 20);
         Ok(self.dialer.connect_lazy(&endpoint))
+    }
+}
+
+/// Returns the cause of a failed call, for a message.
+pub(crate) fn describe_failure(status: &Status) -> String {
+    match status.source() {
+        Some(cause) => net::root_cause(cause),
+        None => status.message().to_owned(),
     }
 }
 

@@ -1,5 +1,6 @@
 //! Tests of `Node::init` on nodes that do not form a cluster by themselves.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -10,6 +11,7 @@ use crate::cluster::{Cluster, is_held_with_token};
 use crate::restore::{restore_options, take_backup};
 
 const INIT_ADVICE: &str = "run `leasehold cluster init --from BACKUP`. Only for a cluster that has never served";
+const DIFFERENT_PEERS: &str = "the nodes have different peers";
 /// Many rounds of the bootstrap task. It passes on virtual time.
 const MANY_ROUNDS: Duration = Duration::from_secs(5);
 
@@ -60,6 +62,53 @@ async fn init_needs_every_peer_and_is_not_remembered() {
     tokio::time::sleep(MANY_ROUNDS).await;
     assert!(cluster.nodes.values().all(|node| node.awaiting_init_reason().is_some()));
     assert!(cluster.init(2, None).await.unwrap().is_changed);
+}
+
+/// Restarts the empty node `id` with `peers` in place of the list that the other nodes have.
+async fn restart_with_peers(cluster: &mut Cluster, id: u64, peers: BTreeMap<u64, String>) {
+    cluster.stop(id).await;
+    let common = std::mem::replace(&mut cluster.peers, peers);
+    cluster.restart(id).await;
+    cluster.peers = common;
+}
+
+#[tokio::test]
+async fn init_and_restore_need_the_same_peers_on_every_node() {
+    let backup = backup_of_lost_cluster().await;
+    let mut cluster = waiting_cluster(3).await;
+    let common = cluster.peers.clone();
+    let shorter: BTreeMap<_, _> = common.clone().into_iter().take(2).collect();
+    let mut renamed = common.clone();
+    renamed.insert(3, common[&3].replace("127.0.0.1", "[::ffff:127.0.0.1]"));
+    // With the shorter list, node 1 would form a cluster without node 3.
+    for peers in [shorter, renamed] {
+        restart_with_peers(&mut cluster, 1, peers).await;
+        for via in 1..=3 {
+            let result = cluster.init(via, None).await;
+            assert!(matches!(&result, Err(InitError::Rejected(why)) if why.contains(DIFFERENT_PEERS)), "{result:?}");
+            cluster.assert_rejected(via, restore_options(&backup, None), DIFFERENT_PEERS).await;
+        }
+    }
+    restart_with_peers(&mut cluster, 1, common.clone()).await;
+    let formed = cluster.init(3, None).await.unwrap();
+    assert!(formed.is_changed);
+
+    cluster.acquire(3, "a").await;
+    restart_with_peers(&mut cluster, 3, common.into_iter().skip(1).collect()).await;
+    for via in 1..=3 {
+        assert_eq!(cluster.init(via, None).await, Ok(InitOutcome { is_changed: false, ..formed }));
+    }
+}
+
+#[tokio::test]
+async fn bootstrap_waits_for_the_same_peers_on_every_node() {
+    let mut cluster = waiting_cluster(3).await;
+    let common = cluster.peers.clone();
+    cluster.forms_by_itself = true;
+    restart_with_peers(&mut cluster, 1, common.clone().into_iter().take(2).collect()).await;
+    cluster.wait_for_problem(1, DIFFERENT_PEERS).await;
+    restart_with_peers(&mut cluster, 1, common).await;
+    cluster.wait_until_ready(3).await;
 }
 
 /// Node 1 would form the cluster, and node 2 would forward the request to it.

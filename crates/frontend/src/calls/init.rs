@@ -15,6 +15,11 @@ use crate::error::{CallError, CallResult};
 /// The largest backup that the client library can fetch.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
+/// An operator who omits `peers` on three machines, and initializes each, would get three clusters.
+const PEERS_REQUIRED: &str = "this node listens beyond loopback, but has no peers, so it would form a cluster of its \
+     own: set node-id and peers on every node, with the same list, and restart them. For a single node, use \
+     --node-id 1 --peers 1=HOST:PORT, with its peer address";
+
 impl CallHandler {
     /// `messages` is read only after the client is authorized, so that no other client can make the node buffer a
     /// backup.
@@ -29,6 +34,9 @@ impl CallHandler {
             self.check_secret_if_set(&client)?;
             let request = tokio::time::timeout_at(time.deadline(), receive(messages)).await;
             let restore = parse(request.map_err(|_| incomplete_request("timed out"))??)?;
+            if self.options.is_exposed_without_peers && !self.node.has_cluster() {
+                return Err(InitError::Rejected(PEERS_REQUIRED.to_owned()).into());
+            }
             let backup = restore.as_ref().and_then(|restore| restore.backup.as_ref());
             if backup.is_some_and(|backup| backup.access_required) && self.options.security.is_none() {
                 let problem = "the backup requires tokens, but this node has no TLS: restart the nodes with \

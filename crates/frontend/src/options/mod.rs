@@ -86,6 +86,8 @@ pub struct FrontendOptions {
     /// Whether other machines can connect without TLS although the settings do not explicitly allow it. Exported as a
     /// metric.
     pub is_plaintext_exposed: bool,
+    /// Whether other machines can connect although the settings have no `peers`. Such a node forms no cluster.
+    pub is_exposed_without_peers: bool,
     /// Holds back the traffic of all clients while it is closed. Only tests close it.
     pub client_gate: Gate,
     /// Options of the Dapr API, validated separately by [`DaprOptions::validate`].
@@ -123,6 +125,7 @@ impl Default for FrontendOptions {
             console_password: None,
             security: None,
             is_plaintext_exposed: false,
+            is_exposed_without_peers: false,
             client_gate: Gate::default(),
             dapr: DaprOptions::default(),
             redis: RedisOptions::default(),

@@ -1,13 +1,19 @@
 //! Tests for `leasehold cluster init`.
 
 use std::fs::File;
+use std::io::Write as _;
+use std::net::TcpListener;
 
 use leasehold_consensus::Backup;
 use leasehold_state_machine::Limit;
+use rustix::process::Signal;
 
-use crate::support::{Cluster, RunOutput, assert_fails, eventually, generate_secret_file, http_get, leasehold, run};
+use crate::support::{
+    Cluster, RunOutput, assert_fails, eventually, generate_secret_file, http_get, leasehold, mock_server, run,
+};
 
 const ADVICE: &str = "run `leasehold cluster init --from BACKUP`. Only for a cluster that has never served";
+const UNIDENTIFIED: &str = "but cannot be identified";
 
 /// Writes `text` to a file in the cluster's directory, and returns its path.
 fn save(cluster: &Cluster, name: &str, text: &str) -> String {
@@ -99,6 +105,65 @@ fn restore_needs_the_secret_and_revives_only_the_named_admins() {
     cluster.secret_file = None;
     let codes = tokens.map(|token| cluster.run(["get", "a", "--tls-ca", &ca, "--token-file", &token]).code);
     assert_eq!(codes, [65, 0, 0, 65]);
+}
+
+/// Starts an empty node, with TLS if there is a `secret`.
+fn start_empty_node(secret: Option<&str>) -> Cluster {
+    let flags: Vec<&str> = secret.into_iter().flat_map(|secret| ["--secret-file", secret]).collect();
+    let mut cluster = Cluster::start_empty(1, &flags);
+    cluster.secret_file = secret.map(str::to_owned);
+    cluster
+}
+
+#[test]
+fn restore_is_rejected_while_the_old_node_runs_with_other_tls_settings() {
+    let [(_first_file, first), (_second_file, second)] = [generate_secret_file(), generate_secret_file()];
+    for (old_secret, new_secret) in [(None, Some(&*first)), (Some(&*first), None), (Some(&*first), Some(&*second))] {
+        let mut old = old_secret.map_or_else(Cluster::start, |secret| Cluster::start_secured(1, secret));
+        let (backup, new) = (save_backup(&old), start_empty_node(new_secret));
+        let expected = format!("{UNIDENTIFIED}: {} (", old.listen_addresses()[1]);
+        assert_fails(new.run(["cluster", "init", "--from", &backup]), 65, &expected);
+        assert_eq!(old.stop_first_node(), 0);
+        assert_prints(new.run(["cluster", "init", "--from", &backup]), "restored the cluster");
+    }
+}
+
+#[test]
+fn restore_is_rejected_while_the_old_node_is_frozen() {
+    let (_file, secret) = generate_secret_file();
+    let (old, new) = (Cluster::start_secured(1, &secret), start_empty_node(Some(&secret)));
+    let backup = save_backup(&old);
+    old.signal_all(Signal::STOP);
+    assert_fails(new.run(["cluster", "init", "--from", &backup]), 65, UNIDENTIFIED);
+}
+
+#[test]
+fn restore_names_every_other_service_at_an_old_address_but_accepts_other_clusters() {
+    let (_file, secret) = generate_secret_file();
+    let mut lost = Cluster::start();
+    let backup = Backup::parse(&lost.run(["cluster", "backup"]).stdout).unwrap();
+    assert_eq!(lost.stop_first_node(), 0);
+    let save_with = |other_addresses: &[String]| {
+        save(&lost, "backup", &Backup { other_addresses: other_addresses.to_vec(), ..backup.clone() }.to_text())
+    };
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let services = [
+        silent.local_addr().unwrap().to_string(),
+        mock_server(|_closes_at_once| {}),
+        mock_server(|mut stream| drop(stream.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n"))),
+    ];
+    let file = save_with(&services);
+    for secret in [None, Some(&*secret)] {
+        let rejected = start_empty_node(secret).run(["cluster", "init", "--from", &file]);
+        assert!(services.iter().all(|address| rejected.stderr.contains(&format!("{address} ("))), "{rejected:?}");
+        assert_fails(rejected, 65, "If the address now belongs to something else");
+    }
+
+    let others = [Cluster::start(), Cluster::start_empty(1, &[])];
+    let file = save_with(&others.each_ref().map(|other| other.listen_addresses()[1].to_owned()));
+    let new = start_empty_node(None);
+    // On a busy machine, a node can respond too late to be identified.
+    eventually("the restore", || new.run(["cluster", "init", "--from", &file]).code == 0);
 }
 
 #[test]

@@ -123,6 +123,8 @@ pub struct IdentifyResponse {
     pub waiting: ::prost::alloc::vec::Vec<WaitingNode>,
     #[prost(uint64, optional, tag = "36")]
     pub certificate_expires_secs: ::core::option::Option<u64>,
+    #[prost(string, repeated, tag = "37")]
+    pub listed_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct InitRequest {
@@ -651,6 +653,7 @@ pub mod peer_client {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     use tonic::codegen::http::Uri;
@@ -1086,6 +1089,7 @@ pub mod peer_server {
         missing_docs,
         clippy::wildcard_imports,
         clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.

@@ -1,0 +1,65 @@
+//! Looks for the cluster of a backup before that backup is restored (RULES.md, M84).
+//!
+//! If that cluster still runs, a restore either shuts it down (`cluster::retirement`), or cannot because of its TLS
+//! settings, and then both clusters grant the same locks. In the second case, `Identify` fails as well. So a failed
+//! `Identify` shows nothing, whatever its error is. An address is clear only if it accepts no connection, or if the node
+//! there reports that it does not belong to the backup's cluster.
+
+use futures_util::future::{join, join_all};
+use leasehold_platform::net::is_tls_required;
+use leasehold_proto::peer as pb;
+use tonic::Status;
+
+use crate::storage::backup::Backup;
+use crate::transport::{Transport, describe_failure};
+
+/// What responds at the addresses of a backup.
+#[derive(Default)]
+pub(super) struct OldNodeSurvey {
+    /// The nodes that have identified themselves, with their addresses.
+    pub(super) responses: Vec<(String, pb::IdentifyResponse)>,
+    /// For each other address that accepts connections, the address and the error of `Identify`.
+    unidentified: Vec<String>,
+}
+
+impl OldNodeSurvey {
+    /// Omits the addresses in `--peers`, all of which must respond to the `PeerSurvey`.
+    pub(super) async fn run(backup: &Backup, transport: &Transport) -> Self {
+        let addresses = backup.addresses().filter(|address| !transport.address_book.is_configured(address));
+        let probes = addresses.map(|address| async move {
+            let (identity, is_open) =
+                join(transport.identify_distant(address), transport.accepts_connections(address)).await;
+            // The operator may stop or block what runs there before the next attempt, which must then connect again.
+            transport.drop_connections_to(address);
+            (address, identity, is_open)
+        });
+        let mut survey = Self::default();
+        for (address, identity, is_open) in join_all(probes).await {
+            match identity {
+                Ok(response) => survey.responses.push((address.clone(), response)),
+                Err(status) if is_open => survey.unidentified.push(format!("{address} ({})", describe_cause(&status))),
+                Err(_) => {}
+            }
+        }
+        survey
+    }
+
+    /// Fails if anything that responds may be a node of the backup's cluster.
+    pub(super) fn check_all_identified(&self) -> Result<(), String> {
+        if self.unidentified.is_empty() {
+            return Ok(());
+        }
+        Err(format!(
+            "the cluster that was backed up may still be running: something accepts connections at its peer address, \
+             but cannot be identified: {}. If that is one of its nodes, frozen or with other TLS settings, stop it. If \
+             the address now belongs to something else, stop that or block the connections from the new nodes to it, \
+             and repeat the restore. See \"Restore messages\" in docs/reference/operations.md",
+            self.unidentified.join(", ")
+        ))
+    }
+}
+
+/// A client would mistake the old node's own words about TLS for a rejection of its connection to this node.
+fn describe_cause(status: &Status) -> String {
+    if is_tls_required(status) { "it requires TLS".to_owned() } else { describe_failure(status) }
+}
