@@ -24,7 +24,7 @@ use self::closed_namespaces::ClosedNamespace;
 use self::encryption::{encryption_summary, secrets_summary};
 use self::placement::{leader_priorities_summary, round_trips_summary};
 use super::{diagnose, print_result};
-use crate::health::{failure_tolerance_text, reported_problem};
+use crate::health::{check_one_cluster, failure_tolerance_text, reported_problem};
 
 #[derive(Debug, clap::Args)]
 pub struct StatusArgs {
@@ -55,7 +55,9 @@ struct ExtendedStatusJson<'a> {
 
 pub(super) async fn status(args: StatusArgs) -> Result<Exit, Failure> {
     let options = args.connection.client_options();
-    let status = diagnose(&options, cluster_status_with_redis_rejections(&options).await).await?;
+    let (compared, fetched) = tokio::join!(check_one_cluster(&options), cluster_status_with_redis_rejections(&options));
+    compared?;
+    let status = diagnose(&options, fetched).await?;
     if !status.trouble.is_empty() {
         output::print_notice(&format!("leasehold: {}", status.trouble));
     } else if status.leader.is_none() {

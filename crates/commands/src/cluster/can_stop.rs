@@ -13,11 +13,12 @@ use leasehold_connection::args::ConnectionArgs;
 use serde::Serialize;
 
 use super::health::{POLL_INTERVAL, explain_outage};
-use crate::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict};
+use crate::health::{EXIT_TEMPFAIL, RESERVATION_TTL, StopCheck, Verdict, check_one_cluster};
 
 pub(crate) const HELP: &str = "Exit code: 0 if the node can stop; 75 if the quorum needs it, or the other nodes do \
      not respond at their addresses in --endpoints; 69 if the cluster is unreachable or has no quorum, or if other \
-     stops cannot be ruled out; 65 if the node is unknown or a token is required.\n\nWith --wait, \
+     stops cannot be ruled out; 65 if the node is unknown, a token is required, or the addresses in \
+     --endpoints belong to different clusters.\n\nWith --wait, \
      concurrent commands take turns through the lock \"stopping\" \
      in the namespace \"leasehold\": stop the node within 15s. The wait fails at once in a cluster of fewer than \
      three nodes, and after 20s in which there is no quorum or all remaining nodes are waiting to stop.";
@@ -55,7 +56,7 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     let mut check = StopCheck::new(options.clone(), args.node, !wait.is_zero());
     let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
     let mut is_first_check = true;
-    check.probe_endpoints().await;
+    tokio::try_join!(check_one_cluster(&options), check.probe_endpoints())?;
     let (verdict, reason) = loop {
         let (verdict, reason) = match Box::pin(check.run()).await {
             Ok(checked) => checked,
@@ -84,8 +85,10 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
         is_first_check = false;
         tokio::time::sleep(POLL_INTERVAL).await;
         // Trying the addresses can take seconds, so it comes before a check, and never after an approval.
+        // An address that was down until now may belong to another cluster, which must not approve the stop.
+        check_one_cluster(&options).await?;
         if check.only_reachable_node().is_some() {
-            Box::pin(check.probe_endpoints()).await;
+            Box::pin(check.probe_endpoints()).await?;
         }
     };
     let endpoints = check.endpoints();

@@ -12,14 +12,14 @@ use leasehold_connection::connectivity;
 
 use super::closed_namespaces::ClosedNamespace;
 use super::down_nodes;
-use crate::health::{CheckError, EndpointCheck, HealthReport, fetch_status};
+use crate::health::{CheckError, EndpointCheck, HealthReport, check_one_cluster, fetch_status};
 
 pub(crate) const HELP: &str = "Exit code: 0 if a new lock would be granted now, and after the stated number of failures; \
      75 if a majority can commit, but a node is down, sick, lagging, joining or at its memory limit, a link is \
      broken, a node does not respond at its address in --endpoints, or a restore or an interrupted move has closed a namespace to Redis \
-     clients; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required. Warnings go to \
-     stderr and do not affect the exit code. They cover, for example, clock skew and a certificate that expires within \
-     a week.";
+     clients; 69 if the cluster is unreachable or does not serve requests; 65 if a token is required, or the \
+     addresses in --endpoints belong to different clusters. Warnings go to stderr and do not affect the exit code. \
+     They cover, for example, clock skew and a certificate that expires within a week.";
 
 /// How often a command that waits for the cluster checks it.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -39,16 +39,18 @@ pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
     let (options, clock) = (args.connection.client_options(), Clock::system());
     let start = clock.now();
     let (report, endpoints, status) = loop {
-        let (mut report, status) = match fetch_status(&options).await {
+        let (compared, fetched) = tokio::join!(check_one_cluster(&options), fetch_status(&options));
+        compared?;
+        let (mut report, status) = match fetched {
             Ok(status) => (HealthReport::from_status(&status), Some(status)),
             Err(error) => (HealthReport::unavailable(explain_outage(&options, error).await?), None),
         };
         let mut endpoints = EndpointCheck::default();
         if let Some(status) = status.as_ref().filter(|_| report.exit != Exit::Unavailable) {
             let others = down_nodes::without_down_nodes(&options, status);
-            let mut problems;
-            (endpoints, problems) =
+            let (checked, mut problems) =
                 tokio::join!(EndpointCheck::run(&others), ClosedNamespace::find_problems(&options, status));
+            endpoints = checked?;
             problems.extend_from_slice(&endpoints.problems);
             report = report.with_problems(&problems);
         }

@@ -17,12 +17,14 @@ use serde::Serialize;
 use super::health::POLL_INTERVAL;
 use crate::{BackupReader, diagnose, print_result};
 
-pub(crate) const HELP: &str = "All nodes must be running and empty. To replace a lost cluster, use --from, because \
+pub(crate) const HELP: &str = "All nodes must be running and empty, and have the same `peers`. Beyond loopback, even a \
+     single node needs that setting. To replace a lost cluster, use --from, because \
      clients may still act on its locks. Run the command without --from or --without-backup only for a cluster that has \
      never served. It needs the cluster secret if there is one, waits up to --timeout (here 30s by default) for the \
      nodes, and can be repeated.\n\n\
-     Exit code: 0 if the cluster was formed, or already exists; 64 if the backup is invalid; 65 if a restore finds a node \
-     of the backup's cluster, or a node with other data; 69 if a node is unreachable.";
+     Exit code: 0 if the cluster was formed, or already exists; 64 if the backup is invalid; 65 if `peers` is missing or \
+     differs, or if a restore finds a node of the backup's cluster, anything at its addresses that cannot be identified, \
+     or a node with other data; 69 if a node is unreachable.";
 
 /// How long to wait for nodes that are still starting, unless `--timeout` is set.
 const WAIT_DEFAULT: Duration = Duration::from_secs(30);

@@ -4,9 +4,12 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
+use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output::print_notice;
 use leasehold_platform::names;
 use leasehold_platform::net::NO_MORE_CONNECTIONS_MESSAGE;
+
+use super::one_cluster::compare_clusters;
 
 /// What the addresses responded.
 #[derive(Debug, Default)]
@@ -20,15 +23,19 @@ pub struct EndpointCheck {
 }
 
 impl EndpointCheck {
-    pub async fn run(options: &ClientOptions) -> Self {
+    /// Fails if the responses are from different clusters, including those that come too late for `check_one_cluster`.
+    pub async fn run(options: &ClientOptions) -> Result<Self, Failure> {
         let mut check = Self::default();
         if options.endpoints.len() < 2 {
-            return check;
+            return Ok(check);
         }
         let responses = join_all(options.endpoints.iter().map(|address| query(options, address))).await;
+        let addresses = options.endpoints.iter().map(String::as_str);
+        let statuses = addresses.zip(&responses).filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
+        compare_clusters(statuses.collect())?;
         check.responding = responses.iter().flatten().map(|status| status.node_id).collect();
         let Some(status) = responses.iter().flatten().max_by_key(|status| status.leader.is_some()) else {
-            return check;
+            return Ok(check);
         };
         for (address, response) in options.endpoints.iter().zip(&responses) {
             let Err(error) = response else { continue };
@@ -45,7 +52,7 @@ impl EndpointCheck {
                 None => check.unknown.push(address.clone()),
             }
         }
-        check
+        Ok(check)
     }
 
     /// Returns whether a client with these addresses would reach no node without `node`, although others are up.

@@ -1,6 +1,7 @@
 //! The verdicts of `cluster health` and `cluster can-stop`. The simulation acts on them, too.
 
 mod endpoints;
+mod one_cluster;
 mod quorum;
 mod stop_check;
 mod stop_queue;
@@ -10,6 +11,7 @@ use leasehold_command_io::exit::Exit;
 use serde::Serialize;
 
 pub use self::endpoints::EndpointCheck;
+pub(crate) use self::one_cluster::check_one_cluster;
 use self::quorum::Quorum;
 pub use self::quorum::reported_problem;
 pub use self::stop_check::{StopCheck, Verdict};

@@ -2,6 +2,7 @@
 
 use leasehold_client::clock::Moment;
 use leasehold_client::{ClientOptions, NodeStatus, StatusResponse};
+use leasehold_command_io::exit::Failure;
 use leasehold_proto::stop_queue::EntryKind;
 
 use super::quorum::{self, Quorum};
@@ -42,8 +43,9 @@ impl StopCheck {
     }
 
     /// Tries every address in the options. From then on, the node cannot stop while clients reach no other.
-    pub async fn probe_endpoints(&mut self) {
-        self.endpoints = EndpointCheck::run(&self.options).await;
+    pub async fn probe_endpoints(&mut self) -> Result<(), Failure> {
+        self.endpoints = EndpointCheck::run(&self.options).await?;
+        Ok(())
     }
 
     pub fn endpoints(&self) -> &EndpointCheck {

@@ -1,6 +1,7 @@
 //! Tests for the `leasehold serve` and `leasehold dev` processes: startup and shutdown.
 
 mod restore;
+mod separate_nodes;
 mod settings;
 
 use std::io::{BufRead, BufReader, Read, Write};
