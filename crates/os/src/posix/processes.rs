@@ -39,8 +39,8 @@ pub fn process_table(_ancestor: Pid, _depth_max: usize) -> io::Result<Vec<Proces
             group: group_of(pid),
         })
     };
-    let system = read(ProcessesToUpdate::All);
-    // sysinfo reports a failure as an empty table.
+    let system = read(ProcessesToUpdate::All)?;
+    // sysinfo reports a failed refresh as an empty table.
     system.process(to_sysinfo(getpid())).ok_or_else(|| io::Error::other("the process table cannot be read"))?;
     Ok(system.processes().values().filter_map(entry).collect())
 }
@@ -59,7 +59,7 @@ pub fn run_state(pid: Pid) -> RunState {
 
 /// Returns the arguments of a process, separated by spaces, or `None` if they cannot be read.
 pub fn command_line(pid: Pid) -> Option<String> {
-    let (pid, mut system) = (to_sysinfo(pid), System::new());
+    let (pid, mut system) = (to_sysinfo(pid), System::new().ok()?);
     let fields = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, fields);
     system.process(pid)?.cmd().join(OsStr::new(" ")).into_string().ok()
@@ -85,18 +85,16 @@ fn group_of(pid: Pid) -> Option<Pid> {
     Pid::from_raw(nix::unistd::getpgid(Some(nix::unistd::Pid::from_raw(pid.as_raw_pid()))).ok()?.as_raw())
 }
 
-fn read(processes: ProcessesToUpdate<'_>) -> System {
-    let mut system = System::new();
+fn read(processes: ProcessesToUpdate<'_>) -> io::Result<System> {
+    let mut system = System::new().map_err(io::Error::other)?;
     system.refresh_processes_specifics(processes, false, ProcessRefreshKind::nothing().without_tasks());
-    system
+    Ok(system)
 }
 
 fn read_process<T>(pid: Pid, field: impl FnOnce(&sysinfo::Process) -> T) -> Option<T> {
     let pid = to_sysinfo(pid);
-    read(ProcessesToUpdate::Some(&[pid]))
-        .process(pid)
-        .filter(|found| found.status() != ProcessStatus::Zombie)
-        .map(field)
+    let system = read(ProcessesToUpdate::Some(&[pid])).ok()?;
+    system.process(pid).filter(|found| found.status() != ProcessStatus::Zombie).map(field)
 }
 
 fn to_sysinfo(pid: Pid) -> sysinfo::Pid {
