@@ -69,7 +69,12 @@ impl Descendants {
         loop {
             let mut next: Vec<ProcessEntry> = rest.extract_if(.., |entry| parents.contains(&entry.parent)).collect();
             if next.is_empty() {
-                next.extend(rest.extract_if(.., |entry| entry.group.is_some_and(|group| groups.contains(&group))));
+                let is_member = |entry: &&ProcessEntry| entry.group.is_some_and(|group| groups.contains(&group));
+                let members: HashSet<Pid> = rest.iter().filter(is_member).map(|entry| entry.process.pid).collect();
+                // The table has no order, so the child of a member is left for the next round, which finds it by parent.
+                let is_orphan =
+                    |entry: &mut ProcessEntry| members.contains(&entry.process.pid) && !members.contains(&entry.parent);
+                next.extend(rest.extract_if(.., is_orphan));
             }
             if next.is_empty() {
                 return Ok(found);
