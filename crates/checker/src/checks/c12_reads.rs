@@ -1,4 +1,5 @@
-//! C12: reads are linearizable. A read reflects every operation that completed before it began.
+//! C12: reads are linearizable. A read reflects every operation that completed before it began, and shows the state
+//! at the revision that it reports.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,6 +23,7 @@ struct CompletedWrites<'a> {
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let mut reads: Vec<&Record> = facts.records.iter().filter(|record| matches!(record.call, Call::Get)).collect();
+    check_revisions(facts, &reads, report);
     reads.sort_by_key(|record| record.invoked_at);
     let mut writes: Vec<(Moment, &Record)> =
         facts.records.iter().filter_map(|record| Some((record.completed_at?, record))).collect();
@@ -34,6 +36,45 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         }
         if let Response::Read { revision, holders } = &read.response {
             completed.check(facts, report, read, *revision, holders);
+        }
+    }
+}
+
+/// A grant lasts for one range of revisions. With a log, no read may show it before that range. Without one, no read of
+/// its lock may lack it at a revision between two at which it was seen.
+fn check_revisions(facts: &Facts<'_>, reads: &[&Record], report: &mut Report) {
+    let mut by_lock_and_revision = Vec::new();
+    let mut seen_revisions = BTreeMap::new();
+    for read in reads {
+        let Response::Read { revision, holders } = &read.response else { continue };
+        let lock = &*read.lock;
+        by_lock_and_revision.push(((lock, *revision), holders, *read));
+        for ObservedHolder { token, .. } in holders {
+            let (first, last) = seen_revisions.entry((lock, *token)).or_insert((*revision, *revision));
+            *first = (*first).min(*revision);
+            *last = (*last).max(*revision);
+            let Some(grant) = facts.log.grants.get(token) else { continue };
+            report.check(C12, grant.index <= *revision, || {
+                let index = grant.index;
+                let message = format!(
+                    "{lock}: a read at revision {revision} returned token {token}, granted at revision {index}"
+                );
+                (message, [facts.outline_of_grant(*token), vec![read]].concat())
+            });
+        }
+    }
+    by_lock_and_revision.sort_by_key(|(key, ..)| *key);
+    for ((lock, token), (first, last)) in seen_revisions {
+        let start = by_lock_and_revision.partition_point(|(key, ..)| *key < (lock, first));
+        let between = by_lock_and_revision[start..].iter().take_while(|(key, ..)| *key <= (lock, last));
+        for ((_, revision), holders, read) in between {
+            report.check(C12, holders.iter().any(|holder| holder.token == token), || {
+                let message = format!(
+                    "{lock}: a read at revision {revision} lacks token {token}, which reads returned at revisions \
+                     {first} and {last}"
+                );
+                (message, [facts.outline_of_grant(token), vec![read]].concat())
+            });
         }
     }
 }

@@ -155,6 +155,13 @@ impl WireRecorder {
             Operation::Get(request) if !request.stale => {
                 push(qualified_lock_name(&request.namespace, &request.name), Call::Get, 0);
             }
+            // Each lock of a page counts as a read of that lock.
+            Operation::List(request) if !request.stale => {
+                let Some(Answer::List(page)) = answer else { return };
+                for (at, lock) in page.locks.iter().enumerate() {
+                    push(qualified_lock_name(&lock.namespace, &lock.name), Call::Get, at);
+                }
+            }
             Operation::Acquire(_)
             | Operation::Get(_)
             | Operation::List(_)
@@ -224,11 +231,14 @@ fn to_response(operation: &Operation, answer: Option<&Answer>, at: usize) -> Res
         (Operation::CloseLease(_), Answer::CloseLease(closed)) => Response::Closed(closed.closed),
         (Operation::SetValue(_), Answer::SetValue(set)) if set.set => Response::ValueSet { version: set.version },
         (Operation::Cancel(_), Answer::Cancel(_)) => Response::Cancelled,
-        (Operation::Get(_), Answer::Get(v1::GetResponse { lock: Some(lock) })) => {
-            Response::Read { revision: lock.revision, holders: lock.holders.iter().map(to_observed_holder).collect() }
-        }
+        (Operation::Get(_), Answer::Get(v1::GetResponse { lock: Some(lock) })) => to_read(lock),
+        (Operation::List(_), Answer::List(page)) => to_read(&page.locks[at]),
         _ => failure_response(answer),
     }
+}
+
+fn to_read(lock: &v1::LockInfo) -> Response {
+    Response::Read { revision: lock.revision, holders: lock.holders.iter().map(to_observed_holder).collect() }
 }
 
 fn to_observed_holder(holder: &v1::Holder) -> ObservedHolder {

@@ -15,6 +15,8 @@ use crate::clock::Moment;
 use crate::history::{Record, RecordSink};
 
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
+/// The largest value of a grant.
+const LISTED_VALUE_BYTES: usize = 4_096;
 const PERMITS_PER_POOL: u32 = 3;
 
 pub(super) struct Worker {
@@ -71,6 +73,7 @@ impl Worker {
             80..87 => self.acquire_nested().await,
             87..91 => self.force_release().await,
             91..94 => self.acquire_in_new_session().await,
+            94..97 => self.list().await,
             _ => {
                 let name = self.random_lock_name();
                 self.client.get(&name).await.map(drop)
@@ -206,6 +209,16 @@ impl Worker {
         let lock = self.client.get(&name).await?;
         let Some(holder) = lock.holders.first() else { return Ok(()) };
         self.client.force_release(&name, Token(holder.token), "the workload says so").await.map(drop)
+    }
+
+    /// Lists the contended locks after a large one. A node that reads a large page in several steps may apply entries
+    /// in between, and the page is then no snapshot.
+    async fn list(&mut self) -> Result<(), Error> {
+        let prefix = self.options.scoped(self.options.lock_prefix);
+        // A hyphen sorts before the digits of the other names.
+        let large = self.client.lock(format!("{prefix}-{}", self.number)).value([b'x'; LISTED_VALUE_BYTES]);
+        let _held = large.try_acquire().await?;
+        self.client.list_page(&prefix, "").await.map(drop)
     }
 
     /// Opens a separate session, acquires two locks in it, and closes the session right after dropping their guards.

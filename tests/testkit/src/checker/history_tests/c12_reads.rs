@@ -72,3 +72,19 @@ fn decreasing_read_revision_is_detected() {
     let fixture = Fixture::default().with_read("a", 0, 10, 50, &[]).with_read("a", 11, 20, 49, &[]);
     fixture.assert_violated(C12, &["revision 49", "revision 50"]);
 }
+
+#[test]
+fn read_of_grant_after_its_revision_is_detected() {
+    let fixture = sample_log().with_grant("a", 2, 26, 32).with_read("a", 27, 40, 3, &[(2, EXCLUSIVE)]);
+    fixture.assert_violated(C12, &["at revision 3 returned token 2, granted at revision 4"]);
+}
+
+#[test]
+fn reads_that_disagree_about_a_revision_are_detected_without_log() {
+    let seen =
+        |revision| Fixture::default().with_grant("a", 1, 0, 50).with_read("a", 1, 40, revision, &[(1, EXCLUSIVE)]);
+    seen(7).with_read("a", 2, 40, 6, &[]).with_read("b", 2, 40, 7, &[]).assert_holds(C12);
+    seen(7).with_read("a", 2, 40, 7, &[]).assert_violated(C12, &["at revision 7 lacks token 1"]);
+    let seen_twice = seen(7).with_read("a", 2, 40, 9, &[(1, EXCLUSIVE)]);
+    seen_twice.with_read("a", 3, 40, 8, &[]).assert_violated(C12, &["at revision 8 lacks token 1", "7 and 9"]);
+}
