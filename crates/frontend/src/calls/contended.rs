@@ -5,8 +5,8 @@ use leasehold_proto::v1;
 use leasehold_state_machine::ContendedLock;
 
 use super::list_scope::ListScope;
-use super::pages::{self, Page};
-use super::{CallHandler, CallTiming};
+use super::lock_page::LockPage;
+use super::{CallHandler, CallTiming, pages};
 use crate::auth::ClientContext;
 use crate::error::CallResult;
 use crate::validate;
@@ -29,15 +29,19 @@ impl CallHandler {
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
         let scope = ListScope { client, namespace_filter: (!message.all_namespaces).then_some(&namespace) };
         let found = self.scan_contended_locks(scope, &message.prefix, after.as_ref(), size + 1).await?;
-        let mut page = Page::new(size);
-        let last = page.fill(&found, |lock| async move {
-            let lock = self.read_listed_lock(scope, &lock.namespace, &lock.name, clock).await?;
-            // The last waiter may have left since the scan.
-            Ok(lock.filter(|lock| lock.waiter_count > 0))
-        });
-        let last = last.await?.or(found.get(size));
+        let (page, last) = {
+            let state = self.node.state();
+            scope.authorize(&state)?;
+            let view = |lock: &ContendedLock| {
+                // The last waiter, or the client's access, may have gone since the scan.
+                let view = state.listed_lock(&lock.namespace, &lock.name)?;
+                (!view.waiters.is_empty() && scope.includes(&state, &lock.namespace)).then_some(view)
+            };
+            LockPage::read(&state, clock, &client, &found, size, view)
+        };
+        let last = last.or(found.get(size));
         Ok(v1::ListResponse {
-            locks: page.into_items(),
+            locks: self.finish_page(page).await?,
             next_page_token: last.map(encode_page_token).unwrap_or_default(),
             longest_wait_first: true,
             all_namespaces: message.all_namespaces,

@@ -1,6 +1,5 @@
 //! Selects the namespaces of a listing, and finds their locks by name.
 
-use leasehold_consensus::{Node, ReadPacer};
 use leasehold_state_machine::{LockName, Role, SearchScope, StateMachine};
 
 use super::pages;
@@ -9,7 +8,7 @@ use crate::error::CallResult;
 
 /// Separates namespace and name in a page token. Neither can contain a control character.
 const SEPARATOR: char = '\0';
-/// The number of names that a search examines each time it locks the state.
+/// The number of names that a search examines before it checks whether it has found enough.
 const NAMES_PER_STEP: usize = 256;
 /// Bounds the work for a page if few of many namespaces have a match. Each namespace costs one or two skipped locks.
 const SKIPPED_PER_PAGE_MAX: usize = 4_096;
@@ -40,31 +39,24 @@ impl ListScope<'_> {
     ///
     /// The search also ends after [`SKIPPED_PER_PAGE_MAX`], so a page of all namespaces can be short or empty although
     /// more follow.
-    pub(super) async fn search(
+    pub(super) fn search(
         &self,
-        node: &Node,
+        state: &StateMachine,
         prefix: &str,
         mut after: Option<LockName>,
         size: usize,
-    ) -> CallResult<(Vec<LockName>, Option<LockName>)> {
+    ) -> (Vec<LockName>, Option<LockName>) {
         let readable = SearchScope::ReadableBy(self.client.principal.as_ref());
         let scope = self.namespace_filter.map_or(readable, SearchScope::Namespace);
-        let (mut locks, mut skipped_count, mut pacer) = (Vec::new(), 0, ReadPacer::default());
+        let mut locks = Vec::new();
+        let mut skipped_count = 0;
         loop {
-            let found = {
-                let state = node.state();
-                self.authorize(&state)?;
-                state.search_locks(scope, prefix, after.as_ref(), NAMES_PER_STEP)
-            };
+            let found = state.search_locks(scope, prefix, after.as_ref(), NAMES_PER_STEP);
             locks.extend(found.locks);
             skipped_count += found.skipped_count;
             after = found.resume_after;
-            if after.is_none() {
-                return Ok((locks, None));
-            }
-            pacer.record_rows(NAMES_PER_STEP).await;
-            if locks.len() > size || skipped_count >= SKIPPED_PER_PAGE_MAX {
-                return Ok((locks, after));
+            if after.is_none() || locks.len() > size || skipped_count >= SKIPPED_PER_PAGE_MAX {
+                return (locks, after);
             }
         }
     }

@@ -35,6 +35,7 @@ mod latency;
 mod lease;
 mod limits;
 mod list_scope;
+mod lock_page;
 mod loss_ages;
 mod memory;
 mod metrics_labels;

@@ -2,13 +2,13 @@
 
 use leasehold_consensus::ReadPacer;
 use leasehold_proto::v1;
-use leasehold_state_machine::{LISTED_MAX, LockView, LogTime, Rejection, Role, StateMachine};
+use leasehold_state_machine::{LISTED_MAX, LockName, LockView, LogTime, Rejection, Role, StateMachine};
 use parking_lot::RwLockReadGuard;
 use prost::Message;
 
 use super::list_scope::ListScope;
+use super::lock_page::LockPage;
 use super::loss_ages::ReadPosition;
-use super::pages::Page;
 use super::redaction::redact_lock;
 use super::revisions::current_revision;
 use super::{CallHandler, CallTiming};
@@ -61,43 +61,22 @@ impl CallHandler {
         let scope = ListScope { client, namespace_filter: (!all_namespaces).then_some(&namespace) };
         let after = scope.decode_page_token(&message.page_token)?;
         let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
-        self.count_call(&self.node.state(), &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
-        let revision = current_revision(&self.node.state());
-        let (found, searched_through) = scope.search(&self.node, &prefix, after, size).await?;
-        let mut page = Page::new(size);
-        let last = page.fill(&found, |lock| self.read_listed_lock(scope, &lock.namespace, &lock.name, clock)).await?;
-        let next = last.or(searched_through.as_ref()).map(|last| scope.encode_page_token(last));
-        let mut locks = page.into_items();
-        // A lock that is acquired after the search is not listed, even if the others are read later still. A watch that
-        // starts at the reported revision must not miss it.
-        for lock in &mut locks {
-            lock.revision = revision;
-        }
+        let (page, next) = {
+            let state = self.node.state();
+            scope.authorize(&state)?;
+            self.count_call(&state, &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
+            let (found, searched_through) = scope.search(&state, &prefix, after, size);
+            let view = |lock: &LockName| state.listed_lock(&lock.namespace, &lock.name);
+            let (page, last) = LockPage::read(&state, clock, &client, &found, size, view);
+            let next = last.or(searched_through.as_ref()).map(|last| scope.encode_page_token(last));
+            (page, next)
+        };
         Ok(v1::ListResponse {
-            locks,
+            locks: self.finish_page(page).await?,
             next_page_token: next.unwrap_or_default(),
             longest_wait_first: false,
             all_namespaces,
         })
-    }
-
-    /// Returns a lock that a listing has found, or `None` if it has since become idle or left the scope.
-    pub(super) async fn read_listed_lock(
-        &self,
-        scope: ListScope<'_>,
-        namespace: &str,
-        name: &str,
-        clock: Option<LogTime>,
-    ) -> CallResult<Option<v1::LockInfo>> {
-        let (mut lock, read) = {
-            let state = self.node.state();
-            scope.authorize(&state)?;
-            let view = state.listed_lock(namespace, name).filter(|_| scope.includes(&state, namespace));
-            let Some(view) = view else { return Ok(None) };
-            (lock_info_at(&state, view, clock, &scope.client), ReadPosition::new(&state, clock))
-        };
-        self.correct_loss_age(lock.loss.as_mut(), read).await?;
-        Ok(Some(lock))
     }
 
     /// Checks whether a fencing token is current for a lock.
@@ -155,7 +134,12 @@ impl CallHandler {
 }
 
 /// Converts a view that was just taken from `state` for `client`, with its durations as of the leader's `clock`.
-fn lock_info_at(state: &StateMachine, view: LockView, clock: Option<LogTime>, client: &ClientContext) -> v1::LockInfo {
+pub(super) fn lock_info_at(
+    state: &StateMachine,
+    view: LockView,
+    clock: Option<LogTime>,
+    client: &ClientContext,
+) -> v1::LockInfo {
     let mut lock = convert::lock_info(state, view.advanced_by(state_lag_ms(state, clock)), current_revision(state));
     redact_lock(state, client, &mut lock);
     lock

@@ -1,10 +1,12 @@
-//! The listing of all namespaces, which commands and the console also use to look for a lock in other namespaces.
+//! The pages of a listing: each is a snapshot, and its work is bounded.
+
+use std::collections::BTreeSet;
 
 use futures_util::StreamExt;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Principal, Role, SearchScope, TokenHash};
 
-use crate::server::{Server, acquire_request};
+use crate::server::{Server, acquire_request, expect_granted};
 
 /// A page token is a position of the search, so it would reveal such a lock. This many locks are sorted and searched.
 #[tokio::test]
@@ -53,4 +55,54 @@ async fn page_ends_after_a_bounded_search_and_the_next_one_continues() {
         client.list(v1::ListRequest { page_token: first.next_page_token, ..request }).await.unwrap().into_inner();
     let namespaces: Vec<_> = last.locks.iter().map(|lock| lock.namespace.as_str()).collect();
     assert_eq!((namespaces, last.next_page_token.as_str()), (vec!["zone"], ""));
+}
+
+/// Acquires 64 locks whose names begin with `prefix`, each with a value of this size.
+async fn acquire_many(server: &Server, prefix: &str, value_bytes: usize) {
+    for number in 0..64 {
+        let request = acquire_request(&format!("{prefix}{number:02}"), None);
+        server.acquire_now(v1::AcquireRequest { value: vec![b'x'; value_bytes], ..request }).await;
+    }
+}
+
+#[tokio::test]
+async fn page_is_a_snapshot_at_its_revision_while_its_locks_change() {
+    let server = Server::start().await;
+    acquire_many(&server, "m", 2_000).await;
+    // Two locks at opposite ends of the page are always acquired and released together.
+    let change_both = async {
+        for _ in 0..50 {
+            let locks = ["a", "z"].map(|name| v1::LockRequest { name: name.into(), ..Default::default() });
+            let request = v1::AcquireRequest { locks: locks.into(), ..acquire_request("", None) };
+            let granted = expect_granted(server.lock_client().acquire(request).await.unwrap().into_inner());
+            let request = v1::CloseLeaseRequest { lease: granted.lease, ..Default::default() };
+            server.lock_client().close_lease(request).await.unwrap();
+        }
+    };
+    let mut lengths = BTreeSet::new();
+    let list = async {
+        loop {
+            let page = server.lock_client().list(v1::ListRequest::default()).await.unwrap().into_inner();
+            assert!(page.locks.iter().all(|lock| lock.revision == page.locks[0].revision));
+            lengths.insert(page.locks.len());
+        }
+    };
+    tokio::select! {
+        () = change_both => {}
+        () = list => {}
+    }
+    assert_eq!(lengths, [64, 66].into());
+}
+
+#[tokio::test]
+async fn page_of_large_locks_ends_early_and_the_next_one_continues() {
+    let server = Server::start().await;
+    acquire_many(&server, "m", 4_096).await;
+    let first = server.lock_client().list(v1::ListRequest::default()).await.unwrap().into_inner();
+    assert!((1..64).contains(&first.locks.len()), "{} locks", first.locks.len());
+    let request = v1::ListRequest { page_token: first.next_page_token, ..Default::default() };
+    let last = server.lock_client().list(request).await.unwrap().into_inner();
+    let names: Vec<_> = first.locks.into_iter().chain(last.locks).map(|lock| lock.name).collect();
+    assert_eq!(names, (0..64).map(|number| format!("m{number:02}")).collect::<Vec<_>>());
+    assert_eq!(last.next_page_token, "");
 }
