@@ -125,6 +125,7 @@ impl Bootstrap {
             if let Some(member) = members.find(|member| member.cluster == backup.cluster) {
                 return member.into_outcome(restore);
             }
+            old_nodes.check_no_successor(backup).map_err(InitError::Rejected)?;
         }
         if let Some(reason) = survey.describe_missing_peers() {
             return Err(InitError::Unavailable(reason));
@@ -153,9 +154,6 @@ impl Bootstrap {
         let call = async { self.transport.client(address, ConnectionPurpose::Control)?.init(request).await };
         let response = call.await.map(tonic::Response::into_inner).map_err(|status| match status.code() {
             Code::FailedPrecondition => InitError::Rejected(status.message().to_owned()),
-            Code::Unimplemented => {
-                InitError::Rejected(format!("node {node} forms the cluster, but runs an older build: upgrade it"))
-            }
             _ => InitError::Unavailable(format!("node {node} at {address}: {}", status.message())),
         })?;
         let cluster = parse_cluster_id(&response.cluster_id).map_err(InitError::Unavailable)?;

@@ -3,7 +3,7 @@
 //! If that cluster still runs, a restore either shuts it down (`cluster::retirement`), or cannot because of its TLS
 //! settings, and then both clusters grant the same locks. In the second case, `Identify` fails as well. So a failed
 //! `Identify` shows nothing, whatever its error is. An address is clear only if it accepts no connection, or if the node
-//! there reports that it does not belong to the backup's cluster.
+//! there reports that it belongs neither to the backup's cluster nor to one that has replaced it.
 
 use futures_util::future::{join, join_all};
 use leasehold_platform::net::is_tls_required;
@@ -42,6 +42,19 @@ impl OldNodeSurvey {
             }
         }
         survey
+    }
+
+    /// Fails if an earlier restore of the backup's cluster is running. A second one would not shut that down.
+    pub(super) fn check_no_successor(&self, backup: &Backup) -> Result<(), String> {
+        let lost = backup.cluster.to_string();
+        let Some((address, _)) = self.responses.iter().find(|(_, response)| response.replaced.contains(&lost)) else {
+            return Ok(());
+        };
+        Err(format!(
+            "the cluster that was backed up has already been restored, and the restored cluster is still running at \
+             {address}. If it has a quorum, there is nothing to restore: to try a backup, use rehearse-from. Otherwise \
+             stop that node, and move its data directory aside"
+        ))
     }
 
     /// Fails if anything that responds may be a node of the backup's cluster.

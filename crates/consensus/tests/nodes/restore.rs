@@ -104,6 +104,21 @@ async fn shortened_grace_period_resumes_grants() {
 }
 
 #[tokio::test]
+async fn second_restore_is_rejected_while_the_first_runs_at_the_old_addresses() {
+    let mut first = Cluster::start(1, Tuning::default()).await;
+    let restore = restore_options(&take_backup(&first, 1).await, Some(Duration::ZERO));
+    first.wipe(1..=1).await;
+    first.restore(restore.clone()).await;
+    first.wait_until_ready(1).await;
+    let mut second = Cluster::new_stopped(1).await;
+    second.start_all_for_init().await;
+    second.assert_rejected(1, restore.clone(), "has already been restored").await;
+    first.stop(1).await;
+    second.restore(restore).await;
+    second.wait_until_ready(1).await;
+}
+
+#[tokio::test]
 async fn restore_is_rejected_until_old_cluster_stops_and_then_fences_it() {
     let mut old = Cluster::start(3, Tuning::default()).await;
     old.acquire(1, "a").await;
