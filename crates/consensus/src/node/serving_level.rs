@@ -31,8 +31,8 @@ impl RaftInstance {
 }
 
 impl Node {
-    /// Returns once this node's state is of a level that serves. Every node runs this, because the leader may run 0.6.0,
-    /// which does not. A second raise has no effect.
+    /// Returns once this node's state is of a level that serves. Every node runs this, and a second raise has no
+    /// effect.
     pub(super) async fn raise_to_serving_level(self) {
         let published = &self.instance.published;
         let mut applied = published.watch_applied_index();

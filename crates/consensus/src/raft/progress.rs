@@ -104,9 +104,9 @@ impl From<Progress> for pb::Progress {
             reachable_peers: progress.reachable_peers.into_iter().map(|id| id.0).collect(),
             is_backing_off: progress.is_backing_off,
             lacks_cpu: progress.lacks_cpu,
-            lacks_disk_space: progress.lacks_disk_space || progress.write_error.is_some(),
+            lacks_disk_space: progress.lacks_disk_space,
             write_error: progress.write_error,
-            lacks_descriptors: progress.lacks_descriptors || progress.rejects_clients,
+            lacks_descriptors: progress.lacks_descriptors,
             lacks_only_client_descriptors: progress.rejects_clients && !progress.lacks_descriptors,
             lacks_memory: progress.lacks_memory,
             is_stopping: progress.is_stopping,
@@ -119,10 +119,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn problems_that_older_builds_do_not_know_also_set_the_nearest_older_field() {
+    fn problem_hides_the_more_general_field_that_0_7_0_sets_with_it() {
         let report = Progress { write_error: Some("quota".to_owned()), rejects_clients: true, ..Progress::default() };
         let message = pb::Progress::from(report.clone());
-        assert!(message.lacks_disk_space && message.lacks_descriptors);
-        assert_eq!(Progress::from(message), report);
+        assert_eq!(Progress::from(message.clone()), report);
+        assert_eq!(Progress::from(pb::Progress { lacks_disk_space: true, lacks_descriptors: true, ..message }), report);
     }
 }
