@@ -16,7 +16,7 @@ const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOL
  --permits 1: one \"SLOT NAME\" line per lock), LEASEHOLD_ENCLOSING_TOKENS (lets a nested call detect a deadlock), \
  LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
  any. CMD runs in its own process group. SIGTERM is forwarded to CMD alone, and other signals to that group. A \
- signal that was sent to every process, as by systemd, is not forwarded. After a stop has ended CMD, its remaining \
+ stop that was sent to every process, as by systemd, is not forwarded. After a stop has ended CMD, its remaining \
  processes get SIGTERM, and keep the lock until they exit. CMD's NOTIFY_SOCKET messages are relayed to systemd. When \
  CMD exits by itself or the lock is about to be lost, every process CMD started gets SIGTERM, then \
  SIGKILL, before the lease expires; leasehold reports which processes it stopped.\n\nExit code: that of CMD, or 128 + \
