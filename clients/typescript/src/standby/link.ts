@@ -30,6 +30,8 @@ export class StandbyLink implements Peer {
   /** Defined while the locks are held. */
   #mailbox: Mailbox | undefined;
   #reportVersion = 0;
+  /** No report can exist before this time, so a short hold never reads the mailbox. */
+  #earliestTakeoverAt = NEVER;
   /** The values of the hold's properties when the order was written. */
   #confirmationCount = 0;
   #renewUntil = NEVER;
@@ -41,6 +43,7 @@ export class StandbyLink implements Peer {
   }
 
   receive(now: number): void {
+    if (now < this.#earliestTakeoverAt) return;
     if (this.#mailbox === undefined || this.#mailbox.report.version === this.#reportVersion) return;
     const { version, text } = this.#mailbox.report.read();
     this.#reportVersion = version;
@@ -59,7 +62,9 @@ export class StandbyLink implements Peer {
       this.#writeOrder(state);
     }
     const lateAt = timerAt + Math.min(spec.ttlMs * LATENESS_TTL_FRACTION, LATENESS_MAX_MS);
-    this.#mailbox?.setTakeoverAt(monotonic() + Math.min(lateAt, this.#halfLeaseAt) - now);
+    const takeoverAt = Math.min(lateAt, this.#halfLeaseAt);
+    this.#earliestTakeoverAt = Math.min(this.#earliestTakeoverAt, takeoverAt);
+    this.#mailbox?.setTakeoverAt(monotonic() + takeoverAt - now);
   }
 
   end(): void {
@@ -76,7 +81,7 @@ export class StandbyLink implements Peer {
     for (let bytes = text.length; !this.#mailbox?.order.write(text); bytes *= 2) {
       this.end();
       this.#mailbox = thread.takeMailbox(bytes);
-      this.#reportVersion = this.#mailbox.report.version;
+      this.#reportVersion = 0;
     }
   }
 

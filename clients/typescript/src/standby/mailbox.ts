@@ -27,8 +27,9 @@ export interface Report {
 
 /** Has room for the reason of a force-release, which is at most 512 bytes. */
 const REPORT_CAPACITY = 1_024;
-const REPORT_OFFSET = BigInt64Array.BYTES_PER_ELEMENT;
-const ORDER_OFFSET = REPORT_OFFSET + SharedText.sizeFor(REPORT_CAPACITY);
+/** The report comes first, so that the takeover time is next to the order's version. Every grant writes both. */
+const TAKEOVER_OFFSET = SharedText.sizeFor(REPORT_CAPACITY);
+const ORDER_OFFSET = TAKEOVER_OFFSET + BigInt64Array.BYTES_PER_ELEMENT;
 /** The takeover time of a mailbox without an order. */
 const NO_TAKEOVER = 0n;
 
@@ -51,8 +52,8 @@ export class Mailbox {
     this.memory = memory;
     this.capacity = (memory.byteLength - ORDER_OFFSET - SharedText.sizeFor(0)) / 2;
     this.order = new SharedText(memory, ORDER_OFFSET, this.capacity);
-    this.report = new SharedText(memory, REPORT_OFFSET, REPORT_CAPACITY);
-    this.#takeoverAt = new BigInt64Array(memory, 0, 1);
+    this.report = new SharedText(memory, 0, REPORT_CAPACITY);
+    this.#takeoverAt = new BigInt64Array(memory, TAKEOVER_OFFSET, 1);
   }
 
   /** Sets when the standby thread starts on the order, on the monotonic clock of the application's thread. */

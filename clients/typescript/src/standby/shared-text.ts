@@ -18,6 +18,8 @@ let decoder: TextDecoder | undefined;
 export class SharedText {
   readonly #header: Int32Array;
   readonly #copies: readonly [Uint8Array, Uint8Array];
+  /** The copy that the writer fills next. */
+  #spare: 0 | 1 = 1;
 
   /** Returns the memory needed for a text of up to `capacity` bytes. */
   static sizeFor(capacity: number): number {
@@ -37,17 +39,16 @@ export class SharedText {
 
   /** Replaces the text. Returns false, and keeps the old text, if the new one does not fit. */
   write(text: string): boolean {
-    const spare = parityOf(this.version + 1);
     encoder ??= new (util().TextEncoder)();
-    const { read, written } = encoder.encodeInto(text, this.#copies[spare]);
+    const { read, written } = encoder.encodeInto(text, this.#copies[this.#spare]);
     if (read < text.length) return false;
-    this.#publish(spare, written);
+    this.#publish(written);
     return true;
   }
 
   /** Replaces the text with an empty one. */
   clear(): void {
-    this.#publish(parityOf(this.version + 1), 0);
+    this.#publish(0);
   }
 
   read(): { readonly version: number; readonly text: string } {
@@ -61,9 +62,10 @@ export class SharedText {
     }
   }
 
-  #publish(copy: 0 | 1, length: number): void {
-    this.#header[FIRST_LENGTH + copy] = length;
-    Atomics.add(this.#header, VERSION, 1);
+  #publish(length: number): void {
+    this.#header[FIRST_LENGTH + this.#spare] = length;
+    const previousVersion = Atomics.add(this.#header, VERSION, 1);
+    this.#spare = parityOf(previousVersion);
   }
 }
 
