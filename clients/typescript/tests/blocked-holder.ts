@@ -31,8 +31,7 @@ export class BlockedHolder {
     this.#lines = createInterface(this.#child.stdout)[Symbol.asyncIterator]();
     this.#errors = text(this.#child.stderr);
     this.#exited = once(this.#child, "exit");
-    // The end of the input also stops a program whose launcher does not forward the signal.
-    context.after(() => this.#child.stdin.destroy() && this.#child.kill());
+    context.after(() => this.#child.kill());
   }
 
   async nextLine(): Promise<string> {

@@ -8,6 +8,9 @@ import { NEEDS_NODE, PACKAGE } from "./real-node.js";
 
 const INSTALLED = join(PACKAGE, "../../target/tools/deno/node_modules/.bin/deno");
 
-export const DENO = existsSync(INSTALLED) ? INSTALLED : "deno";
+const probe = spawnSync(existsSync(INSTALLED) ? INSTALLED : "deno", ["eval", "console.log(Deno.execPath())"], { encoding: "utf8" });
+
+/** The executable itself. The command of the npm package is a Node.js program that starts it. */
+export const DENO = probe.status === 0 ? probe.stdout.trim() : "deno";
 /** The options for a test that needs Deno and a real node. */
-export const NEEDS_DENO = { skip: spawnSync(DENO, ["--version"]).status === 0 ? NEEDS_NODE.skip : "Deno is not installed" };
+export const NEEDS_DENO = { skip: probe.status === 0 ? NEEDS_NODE.skip : "Deno is not installed" };
