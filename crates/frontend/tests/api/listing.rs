@@ -75,7 +75,7 @@ async fn page_is_a_snapshot_at_its_revision_while_its_locks_change() {
             let locks = ["a", "z"].map(|name| v1::LockRequest { name: name.into(), ..Default::default() });
             let request = v1::AcquireRequest { locks: locks.into(), ..acquire_request("", None) };
             let granted = expect_granted(server.lock_client().acquire(request).await.unwrap().into_inner());
-            let request = v1::CloseLeaseRequest { lease: granted.lease, ..Default::default() };
+            let request = v1::CloseLeaseRequest { lease: granted.lease };
             server.lock_client().close_lease(request).await.unwrap();
         }
     };
