@@ -17,6 +17,8 @@ use crate::history::{Record, RecordSink};
 const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 /// The largest value of a grant.
 const LISTED_VALUE_BYTES: usize = 4_096;
+/// These take about as long as one acquire.
+const LISTINGS_PER_STEP: usize = 4;
 const PERMITS_PER_POOL: u32 = 3;
 
 pub(super) struct Worker {
@@ -211,14 +213,24 @@ impl Worker {
         self.client.force_release(&name, Token(holder.token), "the workload says so").await.map(drop)
     }
 
-    /// Lists the contended locks after a large one. A node that reads a large page in several steps may apply entries
-    /// in between, and the page is then no snapshot.
+    /// Lists a large lock, the contended ones, and one that gets a second holder meanwhile, in that order. A node that
+    /// reads a large page in several steps may apply that grant in between, and the page is then no snapshot.
     async fn list(&mut self) -> Result<(), Error> {
         let prefix = self.options.scoped(self.options.lock_prefix);
-        // A hyphen sorts before the digits of the other names.
-        let large = self.client.lock(format!("{prefix}-{}", self.number)).value([b'x'; LISTED_VALUE_BYTES]);
-        let _held = large.try_acquire().await?;
-        self.client.list_page(&prefix, "").await.map(drop)
+        let ttl = self.random_ttl();
+        let number = self.number;
+        // These characters sort before and after the digits of the contended locks.
+        let large = self.client.lock(format!("{prefix}-{number}")).value([b'x'; LISTED_VALUE_BYTES]);
+        let share = || self.client.lock(format!("{prefix}z{number}")).shared().own_lease().ttl(ttl).try_acquire();
+        let _large = large.try_acquire().await?;
+        let _first_share = share().await?;
+        let list_repeatedly = async {
+            for _ in 0..LISTINGS_PER_STEP {
+                self.client.list_page(&prefix, "").await?;
+            }
+            Ok(())
+        };
+        tokio::try_join!(Box::pin(share()), list_repeatedly).map(drop)
     }
 
     /// Opens a separate session, acquires two locks in it, and closes the session right after dropping their guards.

@@ -154,6 +154,23 @@ async fn invariants_hold_under_load_without_faults() -> Result<()> {
     run.finish(&[C1, C2, C3, C4, C5, C6, C7, C8, C9, C11, C12]).await
 }
 
+/// The larger a page, the more entries a node could apply while it reads that page.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_pages_are_snapshots_under_load() -> Result<()> {
+    let run = TestRun::start("faults", "large_pages_are_snapshots_under_load").await?;
+    let client = Client::connect(ClientOptions::new(run.cluster.endpoints())).await?;
+    let mut large_locks = Vec::new();
+    for number in 0..40 {
+        // These names come first in the workload's listings.
+        large_locks.push(client.lock(format!("lock--large-{number}")).value([b'x'; 4_096]).acquire().await?);
+    }
+    for _ in 0..20 {
+        run.wait_for_progress().await?;
+    }
+    drop(large_locks);
+    run.finish(&[C12]).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn calls_time_out_without_quorum_and_succeed_after_recovery() -> Result<()> {
     let _permit = acquire_cluster_permit().await;
