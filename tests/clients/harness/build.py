@@ -69,7 +69,13 @@ async def _typescript(client: Path, out: Path) -> list[str]:
     package = out / "node_modules/leasehold"
     package.mkdir(parents=True)
     shutil.copy(client / "package.json", package)
-    await output("node", modules / "typescript/bin/tsc", "-p", client, "--outDir", package / "dist/esm", "--typeRoots", modules / "@types")
+    # embed.mjs generates a source file, so the client is built in a copy.
+    copy = out / "client"
+    shutil.copytree(client, copy, ignore=shutil.ignore_patterns("node_modules", "dist", "build"))
+    (copy / "node_modules").symlink_to(modules)
+    if (copy / "embed.mjs").exists():  # 0.7.0 has none
+        await output("node", copy / "embed.mjs")
+    await output("node", modules / "typescript/bin/tsc", "-p", copy, "--outDir", package / "dist/esm")
     return ["node", str(out / "driver.mjs")]
 
 
