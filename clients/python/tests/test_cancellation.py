@@ -13,7 +13,7 @@ from typing import Any, AsyncGenerator, Coroutine
 import dev_node
 from leasehold_client import AsyncLock, AsyncLocks, LeaseholdError, LockLost, Locks, current_lock
 from leasehold_client.testing import AsyncFakeLocks
-from support import TIMEOUT_S, run_program, wait_for_renewal, wait_until
+from support import TIMEOUT_S, run_program, wait_until
 
 ONLY_THREAD_PROGRAM = """
 import asyncio, sys
@@ -219,6 +219,59 @@ class LossTest(FakeTest):
                 group.create_task(self.locks.lock("a")(self.lose_and_hang)())
         self.assertEqual(list(map(type, caught.exception.exceptions)), [LockLost])
 
+    async def test_failed_checks_in_a_task_group_end_the_block_with_lock_lost(self) -> None:
+        async def check(lock: AsyncLock) -> None:
+            self.locks.lose("a")
+            lock.check()
+
+        with self.assertRaisesRegex(LockLost, "lost a: force-released"):
+            async with self.locks.lock("outer"), self.locks.lock("a") as lock, asyncio.TaskGroup(), asyncio.TaskGroup() as group:
+                group.create_task(check(lock))
+        self.assertEqual((this_task().cancelling(), await self.is_free("outer")), (0, False))
+
+    async def test_group_with_another_error_or_the_loss_of_another_lock_stays_a_group(self) -> None:
+        async def fail(error: Exception) -> None:
+            raise error
+
+        other = self.locks.lock("a")
+        await other.acquire()
+        self.locks.lose("a")
+        with self.assertRaises(LockLost) as other_loss:
+            other.check()
+        for error in ValueError(), other_loss.exception:
+            with self.assertRaises(ExceptionGroup) as caught:
+                async with self.locks.lock("a") as lock, asyncio.TaskGroup() as group:
+                    group.create_task(fail(error), eager_start=True)
+                    self.locks.lose("a")
+                    lock.check()
+            self.assertEqual(len(caught.exception.exceptions), 2)
+
+    async def test_lock_objects_can_be_entered_again_after_a_loss(self) -> None:
+        for reentrant in False, True:
+            outer, lock = (self.locks.lock(f"{name}/{reentrant}", ttl=3, reentrant=reentrant) for name in ("outer", "a"))
+            with self.assertRaises(LockLost):
+                async with outer, lock:
+                    await self.lose_and_hang(str(lock))
+            self.assertFalse(await self.is_free(str(outer)))
+            async with outer, lock:
+                outer.check()
+                lock.check()
+
+    async def test_task_of_a_cancelled_block_can_acquire_the_object_itself(self) -> None:
+        async def campaign() -> None:
+            await has_ended.wait()
+            await lock.acquire()
+            lock.check()
+
+        has_ended = asyncio.Event()
+        with self.assertRaises(LockLost):
+            async with self.locks.lock("a") as lock:
+                task = asyncio.create_task(campaign())
+                await self.lose_and_hang()
+        has_ended.set()
+        await task
+        lock.check()
+
     async def test_exit_stack_is_cancelled_like_a_block(self) -> None:
         with self.assertRaises(LockLost):
             async with contextlib.AsyncExitStack() as stack:
@@ -387,6 +440,30 @@ class ToThreadTest(FakeTest):
         with self.assertRaises(LockLost):
             await task
 
+    async def test_ordinary_cancellation_reports_no_loss(self) -> None:
+        async with self.locks.lock("a") as lock:
+            task = await self.start(lock.to_thread(self.work))
+            await self.cancel_repeatedly(task)
+            lock.check()
+            self.assertFalse(lock.lost.is_set())
+            self.may_return.set()
+
+    async def test_thread_of_a_cancelled_block_never_sees_the_next_grant(self) -> None:
+        def work() -> None:
+            self.work()
+            self.assertEqual((lock.token, lock.left, lock.lost.is_set()), (first_token, 0, True))
+            self.assertRaisesRegex(LockLost, "force-released", lock.check)
+
+        with self.assertRaises(LockLost):
+            async with self.locks.lock("a") as lock:
+                first_token = lock.token
+                task = await self.start(asyncio.to_thread(work))
+                await self.lose_and_hang()
+        async with lock:
+            self.assertGreater(await asyncio.to_thread(lambda: lock.token), first_token)
+            self.may_return.set()
+            await task
+
     async def test_end_of_the_block_waits_for_a_function_in_another_task(self) -> None:
         lock = self.locks.lock("a")
 
@@ -461,14 +538,13 @@ class RealNodeTest(unittest.TestCase):
 
     def test_end_of_the_event_loop_keeps_renewing_for_the_function(self) -> None:
         async def block() -> None:
-            async with AsyncLocks(self.address).lock(self.name, ttl=6) as lock:
-                await lock.to_thread(work, lock, this_task())
+            async with AsyncLocks(self.address).lock(self.name, ttl=3) as lock:
+                await lock.to_thread(work, lock)
 
-        def work(lock: AsyncLock, task: asyncio.Task[None]) -> None:
+        def work(lock: AsyncLock) -> None:
             steps.append("started")
-            wait_until(task.cancelling)
-            wait_for_renewal(lock)
-            steps.append("free" if Locks(self.address).get(self.name).is_free else "held")
+            wait_until(lock.lost.is_set)
+            steps.append("free" if Locks(self.address).lock(self.name, timeout=6).acquire() else "held")
 
         async def main() -> None:
             asyncio.create_task(block())

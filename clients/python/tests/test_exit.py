@@ -52,6 +52,8 @@ locks, async_locks = Locks(address, ttl={SHORT_TTL_S}), AsyncLocks(address, ttl=
 
 def start_work():
     work = pool.submit(sys.stdin.readline)
+    while not work.running():  # A cancellation would skip a job that has not started.
+        time.sleep(0.001)
     print("working", flush=True)
     return work
 """
@@ -150,6 +152,49 @@ threading.Thread(target=work, daemon=True).start()
 is_working.wait()
 late_handlers.append(lambda: os._exit(0))
 """
+# The lease ends while the exit waits for the release.
+LAPSING_PROGRAM = f"""
+start_idle_thread()
+Locks(address).lock(name, ttl={SHORT_TTL_S}, max_hold=0.05).acquire()
+"""
+# The function runs until both locks have been signaled, and then until its input ends.
+TO_THREAD_PROGRAM = f"""
+from leasehold_client import LockLost
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
+
+def work(locks):
+    print("working", flush=True)
+    for lock in locks:
+        try:
+            while True:
+                lock.check()
+                time.sleep(0.01)
+        except LockLost:
+            print("stopping", flush=True)
+    sys.stdin.readline()
+    assert all(lock.lost.is_set() for lock in locks)
+    print("stopped", flush=True)
+
+async def main():
+    locks = AsyncLocks(address, ttl={SHORT_TTL_S})
+    async with locks.lock(name + "/outer") as outer, locks.lock(name) as lock:
+        await lock.to_thread(work, [lock, outer])
+
+asyncio.run(main())
+"""
+# As after a repeated Ctrl-C, the task is collected after its event loop has been closed.
+ABANDONED_LOOP_PROGRAM = """
+async def hold():
+    async with AsyncLocks(address).lock(name, ttl=600):
+        loop.stop()
+        await asyncio.Event().wait()
+
+loop = asyncio.new_event_loop()
+loop.create_task(hold())
+loop.run_forever()
+loop.close()
+gc.collect()
+"""
 GEVENT_PROGRAM = "from gevent import monkey; monkey.patch_all()\n" + PRELUDE + "with Locks(address).lock(name, ttl=600): sys.exit()"
 
 
@@ -189,6 +234,25 @@ class ExitTest(unittest.TestCase):
 
     def test_ctrl_c_keeps_the_lock_until_the_thread_of_a_task_has_ended(self) -> None:
         self.assert_renewed_until_the_worker_ends(TASK_PROGRAM)
+
+    def test_exit_stops_the_function_of_to_thread_and_renews_until_it_returns(self) -> None:
+        for stop in signal.SIGINT, signal.SIGTERM:
+            command = [sys.executable, "-c", PRELUDE + TO_THREAD_PROGRAM, self.address, self.name]
+            process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+            assert process.stdout
+            self.addCleanup(process.kill)
+            self.assertEqual(process.stdout.readline(), "working\n")
+            process.send_signal(stop)
+            self.assertFalse(self.locks.lock(self.name, timeout=1.5 * SHORT_TTL_S).acquire())
+            self.assertEqual(process.communicate(timeout=TIMEOUT_S)[0], "stopping\nstopping\nstopped\n")
+            self.assertTrue(self.is_free())
+
+    def test_block_of_an_abandoned_event_loop_ends_without_an_error(self) -> None:
+        self.assertNotIn("Traceback", run_program(PRELUDE + ABANDONED_LOOP_PROGRAM, self.address, self.name).stderr)
+        self.assertTrue(self.is_free())
+
+    def test_lease_that_ends_during_the_exit_is_not_reported_as_held(self) -> None:
+        self.assertNotIn("exiting without releasing", run_program(PRELUDE + LAPSING_PROGRAM, self.address, self.name).stderr)
 
     def test_lock_is_released_once_daemon_threads_have_been_stopped(self) -> None:
         result = run_program(PRELUDE + DAEMON_PROGRAM, self.address.replace("127.0.0.1", "localhost"), self.name)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+from contextlib import suppress
 from types import TracebackType
 from typing import Any, Awaitable, Callable, List, Literal, Optional, ParamSpec, Tuple, Type, TypeVar, cast
 
@@ -18,7 +19,7 @@ from ._hold.engine import CANCEL_S_MAX, RELEASE_S_MAX, release_timeouts
 from ._hold.hold import Hold
 from ._hold.state_machine import LOST
 from ._info import Holder, LockEvent, LockInfo
-from ._loss_scope import LossScope
+from ._loss_scope import LossScope, forget_ended_blocks, outlived_hold
 from ._reader import Reader
 from ._thread_call import call_in_thread
 from ._watch import AsyncWatch
@@ -110,6 +111,9 @@ class AsyncLock(BaseLock):
 
     While other threads run, a block that the client or `asyncio.run` cancels does not release the lock, unless it catches the cancellation
     and returns. `Lock` describes when such a lock ends. Any other cancelled block releases at once, so run threads with `to_thread`.
+
+    The object can be acquired again once its block has ended. Tasks and `asyncio.to_thread` calls that a block had started when the client
+    cancelled it keep that block's token, and their checks fail.
     """
 
     _lost: Optional[Loss] = None
@@ -130,6 +134,8 @@ class AsyncLock(BaseLock):
     async def acquire(self) -> bool:
         """Acquires the lock. Returns False if another client still holds it when `timeout` expires."""
         _check_loop()
+        if outlived_hold(self._handle):
+            forget_ended_blocks()
         error = await self._acquire(None)
         if error and not is_busy(error):
             raise error
@@ -142,6 +148,9 @@ class AsyncLock(BaseLock):
         """
         hold = self._hold
         if hold is None or hold.is_background_release or hold.is_inherited or self._leave_nested():
+            return
+        if running_loop() is None:  # The garbage collector is closing a task of an abandoned event loop, so nothing can be awaited.
+            hold.release()
             return
         try:
             for pin in hold.pins.copy():
@@ -163,12 +172,14 @@ class AsyncLock(BaseLock):
         A cancellation, including a timeout or a loss, is raised only after that, with the function's exception as its cause. A function
         that has not started by then is skipped. If the lock is not held when the function would start, this raises LockLost instead.
 
-        The lock can still be lost, or reach `max_hold`, so a long function should call `check`.
+        The lock can still be lost, or reach `max_hold`, so a long function should call `check`. If `asyncio.run` cancels the wait, as
+        on Ctrl-C or `sys.exit`, `lost` is set and `check` raises, but the lock is still renewed.
         """
         _check_loop()
-        if self._hold is None or not self._hold.was_granted:
+        hold = self._caller_hold()
+        if hold is None or not hold.was_granted:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
-        return await call_in_thread(self._hold, functools.partial(function, *args, **kwargs))
+        return await call_in_thread(hold, functools.partial(function, *args, **kwargs))
 
     async def __aenter__(self) -> "AsyncLock":
         _check_loop()
@@ -181,7 +192,7 @@ class AsyncLock(BaseLock):
             raise error
         self._enter_block()
         if task and self._hold:
-            self._scopes += (LossScope(self._hold, task),)
+            self._scopes += (LossScope(self._hold, task, self._handle),)
         return self
 
     async def __aexit__(
@@ -219,7 +230,22 @@ class AsyncLock(BaseLock):
         """Logs on another thread, because a blocked handler would keep every task of the event loop from seeing a loss."""
         hold.warn_in_background(message)
 
+    def _caller_hold(self) -> Optional[Hold]:
+        """A block that the client cancels cannot wait for its threads. They must not pass a check with the hold of the next block."""
+        return outlived_hold(self._handle) or self._hold
+
+    def _detach_interrupted_hold(self) -> None:
+        """Frees this object for the next acquire, which waits for that hold's expiry like the acquire of any other object.
+
+        A hold that is kept until the exit stays attached, because only this object can release it.
+        """
+        hold = self._hold
+        if hold and hold.is_interrupted and not hold.is_kept_for_exit:
+            with suppress(ValueError):  # An earlier attempt may have removed it.
+                self._holds.remove(hold)
+
     async def _acquire(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
+        self._detach_interrupted_hold()
         if self._is_reentrant and self._reenter(is_with_block=actor is not None):
             return None
         hold = self._new_hold(actor)

@@ -106,7 +106,7 @@ class BaseLock:
     @property
     def tokens(self) -> Mapping[str, int]:
         """The fencing tokens of all the locks, by name."""
-        tokens = hold.tokens if (hold := self._hold) else {}
+        tokens = hold.tokens if (hold := self._caller_hold()) else {}
         if not tokens:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
         # A re-entry may name only some of the locks of its hold.
@@ -125,17 +125,17 @@ class BaseLock:
     @property
     def slots(self) -> Mapping[str, int]:
         """The slots by name, for the locks that have one."""
-        slots = self._hold.slots if self._hold else {}
+        slots = hold.slots if (hold := self._caller_hold()) else {}
         return {name: slots[name] for name in self.tokens if name in slots}
 
     @property
     def left(self) -> float:
         """Seconds until the lease expires unless it is renewed, or until `max_hold` has passed. 0 once the lock is lost or released."""
-        return hold.remaining_ms() / 1000 if (hold := self._hold) else 0.0
+        return hold.remaining_ms() / 1000 if (hold := self._caller_hold()) else 0.0
 
     def check(self) -> None:
         """Raises LockLost if the lock is no longer held. It only reads the clock, so it is cheap to call before every write."""
-        hold = self._hold
+        hold = self._caller_hold()
         if hold is None:
             raise LeaseholdError(f"{self}: the lock has not been acquired")
         if hold.state() != HELD:
@@ -154,8 +154,12 @@ class BaseLock:
         if loss:
             raise loss
 
+    def _caller_hold(self) -> Optional[Hold]:
+        """Returns the hold whose token and state the calling thread or task sees."""
+        return self._hold
+
     def _loss_latch(self) -> Latch:
-        hold = self._hold
+        hold = self._caller_hold()
         if hold and hold.is_inherited:
             hold.lost.is_set = True  # `set` is bypassed, because its waiters are threads of the parent.
         if hold and (hold.was_granted or hold.is_inherited):
@@ -246,11 +250,11 @@ class BaseLock:
         """
         hold = self._hold
         if hold and (not self._reentry or self._reentry.is_outermost(self._handle)):
-            hold.end_block(exit_status_of(error, is_exiting=hold.is_stopped))
+            hold.end_block(exit_status_of(error, is_exiting=hold.is_stopped or hold.is_stop_signaled))
         if hold is None or error is None:
             return True
         errors = related_errors(error, self._earlier_error)
-        is_interrupted = is_cancelled_by_loss or is_interrupt(errors, is_exiting=hold.is_exiting)
+        is_interrupted = is_cancelled_by_loss or hold.is_stop_signaled or is_interrupt(errors, is_exiting=hold.is_exiting)
         if not (is_interrupted and has_other_application_threads()):
             return True
         if not hold.is_in_use or hold.is_inherited or (self._reentry and self._reentry.is_shared(self._handle)):

@@ -64,11 +64,11 @@ def _is_interrupt_signal(error: BaseException, is_exiting: bool) -> bool:
     if isinstance(error, LockLost):
         return (is_exiting and error.reason == "released") or isinstance(error.__cause__, asyncio.CancelledError)
     if isinstance(error, asyncio.CancelledError):
-        return is_in_cancelled_block() or _is_runner_shutting_down()
+        return is_in_cancelled_block() or is_runner_shutting_down()
     return isinstance(error, (KeyboardInterrupt, SystemExit))
 
 
-def _is_runner_shutting_down() -> bool:
+def is_runner_shutting_down() -> bool:
     """Returns whether `asyncio.run` is cancelling its tasks. That is how Ctrl-C and `sys.exit` reach a task, which may await a thread.
 
     The runner cancels all tasks when it closes, and the main task on Ctrl-C. Through the public API, both look like any other cancellation,

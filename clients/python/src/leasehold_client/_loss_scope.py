@@ -9,12 +9,13 @@ from contextvars import ContextVar
 from typing import Any, Iterator, Optional
 
 from ._hold.hold import Hold
+from ._hold.state_machine import LOST
 
 # How many iterations of the event loop a block needs to resume from a wait for `lost`. The longest common form is `asyncio.wait` or
 # `gather`: one iteration finishes the waiting task, one runs its callbacks, and one resumes the block.
 WAKE_ITERATIONS = 3
 
-# The scope of the latest block that this context has entered or inherited. Exits do not reset it, because they may run in another context.
+# The scope of the latest block that this context has entered or inherited. A copy that was made in a block keeps it after the block's end.
 _context_scope: ContextVar[Optional[LossScope]] = ContextVar("leasehold_loss_scope", default=None)
 
 
@@ -24,8 +25,11 @@ class LossScope:
     All methods but `_on_loss` run on the task's event loop, so a block is never cancelled after `close`.
     """
 
-    def __init__(self, hold: Hold, task: asyncio.Task[Any]) -> None:
+    def __init__(self, hold: Hold, task: asyncio.Task[Any], handle: object) -> None:
+        """`handle` identifies the lock object."""
         self.has_cancelled = False
+        """Whether the loss has cancelled the block, directly or through a task group."""
+        self._handle = handle
         self._is_open = True
         self._hold = hold
         # The engine references this scope. An abandoned task must still be collected, because that releases its lock.
@@ -40,6 +44,17 @@ class LossScope:
         self._is_open = False
         self._outer = _nearest_open(self._outer)  # Blocks that overlap without nesting must not form an endless chain.
         self._hold.loss_detected.remove_callback(self._on_loss)
+        if _context_scope.get() is self:  # An exit may run in another context.
+            _context_scope.set(self._outer)
+        loss = self._undo_cancellation(error)
+        # A task's check can fail before the client's cancellation arrives. Its group then cancels the block instead, and wraps the loss.
+        if isinstance(error, BaseExceptionGroup) and self._hold.state() == LOST and self._hold.has_reported(error):
+            self.has_cancelled = True
+            return self._loss_from(asyncio.CancelledError())
+        return loss
+
+    def _undo_cancellation(self, error: Optional[BaseException]) -> Optional[BaseException]:
+        """Returns the LockLost that replaces the client's cancellation, if that has ended the block."""
         task = self._task()
         if not (self.has_cancelled and task):
             return None
@@ -93,6 +108,30 @@ class LossScope:
 def is_in_cancelled_block() -> bool:
     """Returns whether the client has cancelled a block that encloses the caller, or that has started the calling task."""
     return any(scope.has_cancelled for scope in _open_scopes(_context_scope.get()))
+
+
+def enclosing_holds() -> Iterator[Hold]:
+    """Yields the holds of the running blocks that enclose the caller, or that have started the calling task."""
+    return (scope._hold for scope in _open_scopes(_context_scope.get()))
+
+
+def outlived_hold(handle: object) -> Optional[Hold]:
+    """Returns the hold of the block that has started the calling task or thread, if that block has ended without waiting for it.
+
+    That is a block that the client has cancelled or interrupted, or whose `to_thread` functions still run. A task that any other block has
+    left behind follows the lock object to its next hold. Only blocks of the object with this `handle` count.
+    """
+    scope = _context_scope.get()
+    while scope and scope._handle is not handle:
+        scope = scope._outer
+    if scope and not scope._is_open and (scope.has_cancelled or scope._hold.is_interrupted or scope._hold.pins):
+        return scope._hold
+    return None
+
+
+def forget_ended_blocks() -> None:
+    """Detaches the caller from the ended blocks that have started it."""
+    _context_scope.set(_nearest_open(_context_scope.get()))
 
 
 def _open_scopes(scope: Optional[LossScope]) -> Iterator[LossScope]:

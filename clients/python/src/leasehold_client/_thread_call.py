@@ -7,7 +7,9 @@ import contextvars
 import threading
 from typing import Callable, Optional, TypeVar
 
+from ._ending import is_runner_shutting_down
 from ._hold.hold import Hold
+from ._loss_scope import enclosing_holds
 
 Result = TypeVar("Result")
 
@@ -17,6 +19,9 @@ async def call_in_thread(hold: Hold, function: Callable[[], Result]) -> Result:
 
     The hold is also pinned, for a block that ends without this coroutine: `gather` and `wait` leave their tasks behind, and a repeated
     Ctrl-C abandons the event loop.
+
+    A function may run until a check fails. A shutdown would wait for it forever, and the blocks cannot signal the stop, because they have
+    not ended. So this coroutine signals it for them.
     """
     # Acquired by the thread to start the function, or by a cancellation to skip it, whichever is first.
     start_permit = threading.Lock()
@@ -36,6 +41,9 @@ async def call_in_thread(hold: Hold, function: Callable[[], Result]) -> Result:
             cancellation = error
             if start_permit.acquire(blocking=False):
                 future.cancel()
+            elif is_runner_shutting_down():
+                for held in (hold, *enclosing_holds()):
+                    held.signal_stop()
     if cancellation is None:
         return future.result()
     if not future.cancelled() and future.exception() is not None:

@@ -29,6 +29,9 @@ class NotAcquired(LeaseholdError):
 class LockLost(LeaseholdError):
     """The lock is no longer held. Another client may already have acquired it."""
 
+    _source: object = None
+    """Identifies the hold that has reported this loss."""
+
     def __init__(self, message: str, reason: str, note: Optional[str] = None) -> None:
         super().__init__(message, reason)
         self.reason = reason

@@ -13,7 +13,7 @@ from .._common.timers import Bucket
 from .._connection.call import Call, Destination
 from .._connection.failure import describe_error
 from .._selection.constants import PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
-from ..errors import LeaseholdError
+from ..errors import LeaseholdError, LockLost
 from .cluster import Cluster
 from .engine import Engine, exit_error
 from .messages import OWN_PROCESS_HINT, REENTRANT_HINT, hold_error, json_objects, kept_lock_error, lock_lost
@@ -41,6 +41,8 @@ class Hold:
     """How often the wait for a background release should have ended during a pause."""
     is_stopped = False
     """Whether the program is exiting, so that the wait or the work must end."""
+    is_stop_signaled = False
+    """Whether the shutdown of an event loop is waiting for work under these locks, so that the work must end."""
     is_interrupted = False
     """Whether a shutdown or the client has ended the `with` block while other threads ran, so that the block has not released the locks."""
     _was_lost_before_interrupt = False
@@ -77,6 +79,8 @@ class Hold:
         """Set if the locks are lost after being granted."""
         self.loss_detected = Latch()
         """Set after `lost`, but only by a real loss. An exit, an interrupt and the program itself can set `lost`, too."""
+        self._identity = object()
+        """Identifies this hold in its errors, which must stay picklable."""
         self.pins: Set[Latch] = set()
         """One latch for each running `pinned` block. It is set when that block ends."""
         self.is_in_use, self._is_expired = True, False
@@ -143,7 +147,8 @@ class Hold:
     @property
     def may_outlive_process(self) -> bool:
         """Whether a real cluster may still have the grant."""
-        return self.was_granted and not self.is_removed and not self.cluster.transport.is_in_memory
+        is_lease_running = self._engine.now() < self._machine.release_deadline
+        return self.was_granted and is_lease_running and not self.is_removed and not self.cluster.transport.is_in_memory
 
     @property
     def is_exiting(self) -> bool:
@@ -167,7 +172,7 @@ class Hold:
                 self._signal_loss()
                 self._engine.call(self.step)
             return LOST
-        if (self.is_stopped or self.is_interrupted) and state == HELD and self.is_in_use:
+        if (self.is_stopped or self.is_stop_signaled or self.is_interrupted) and state == HELD and self.is_in_use:
             return LOST
         return RELEASED if state in (WAITING, HELD) and not self.is_in_use else state
 
@@ -181,9 +186,21 @@ class Hold:
 
     def error(self) -> LeaseholdError:
         """Returns the exception that explains why the locks are not held."""
+        error = self._new_error()
+        if isinstance(error, LockLost):
+            error._source = self._identity
+        return error
+
+    def has_reported(self, error: BaseException) -> bool:
+        """Returns whether `error` is a loss of this hold, or a group of nothing else."""
+        if isinstance(error, BaseExceptionGroup):
+            return all(map(self.has_reported, error.exceptions))
+        return isinstance(error, LockLost) and error._source is self._identity
+
+    def _new_error(self) -> LeaseholdError:
         if self.is_inherited:
             return lock_lost(self._names, "forked")
-        if self.is_stopped and self._machine.state == HELD:
+        if (self.is_stopped or (self.is_stop_signaled and self.is_in_use)) and self._machine.state == HELD:
             return lock_lost(self._names, "released", "the program is exiting")
         if self.is_interrupted and self.is_in_use and not self._was_lost_before_interrupt:
             if self._machine.state == HELD or self._machine.reason == "expired":
@@ -208,6 +225,11 @@ class Hold:
         """Makes the exit's release report a failure, unless the program has released the locks or its block has a status."""
         if self.is_in_use and self._exit_status is None:
             self._exit_status = FAILED_STATUS
+
+    def signal_stop(self) -> None:
+        """Makes the holder's checks fail. The locks are still renewed."""
+        self.is_stop_signaled = True
+        self.lost.set()
 
     def interrupt(self, has_exit_begun: Callable[[], bool]) -> None:
         """Signals the loss, and keeps the locks for the threads that may still work under them.

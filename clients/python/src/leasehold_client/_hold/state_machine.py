@@ -80,7 +80,8 @@ class StateMachine:
         self._last_completed: Optional[Request] = None
         """The most recent request, if it succeeded. The next request is scheduled relative to it."""
         self._attempt_count = self._request_count = 0
-        self._release_deadline = now
+        self.release_deadline = now
+        """When the lease of the latest request ends, so that no release is needed any more."""
         self.is_node_responsive = False
         """Whether the first address has responded, and no request has failed since."""
         self.has_response = False
@@ -111,7 +112,7 @@ class StateMachine:
             return min(earliest, self.local_deadline)
         if self.state == WAITING:
             return min(earliest, self._effective_wait_deadline, self._failing_since + UNREACHABLE_MS)
-        return min(earliest, self._release_deadline)
+        return min(earliest, self.release_deadline)
 
     @property
     def expiry_reason(self) -> str:
@@ -158,7 +159,7 @@ class StateMachine:
                 self._end(REFUSED, "timeout", now)
             elif now >= self._failing_since + UNREACHABLE_MS or (now >= self._wait_deadline and now >= self._effective_wait_deadline):
                 self._end(FAILED, "unreachable", now)
-        elif now >= self._release_deadline:
+        elif now >= self.release_deadline:
             self._finish(is_removed=False)
 
     def expire(self, now: float) -> None:
@@ -232,7 +233,7 @@ class StateMachine:
         wait = 0.0
         if self._path == HOLD_PATH:
             self._attempt_count += 1
-            self._release_deadline = now + self._ttl
+            self.release_deadline = now + self._ttl
             body = {**self._fields, "ttl_ms": round(self._ttl), "send": self._attempt_count}
             if self.tokens:
                 body["token"] = self.tokens[0]
