@@ -257,7 +257,7 @@ mod tests {
                 "b",
                 4_000..4_100,
                 Call::Get,
-                Response::Read { revision: 1, holders: holders.collect() },
+                Response::Read { revision: first, holders: holders.collect() },
             ));
         }
         assert_headline(&run, "INCONCLUSIVE: the search for a linearization of b was cut short");
