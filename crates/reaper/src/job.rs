@@ -16,9 +16,6 @@ use crate::notices;
 use crate::stop::{Action, Event, Job, Member, Notice};
 use crate::witness::Witness;
 
-/// The signals that `leasehold lock` turns into a [`StopRequest`](crate::control::StopRequest).
-const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
-
 /// The command and its descendants.
 pub(crate) struct RunningJob {
     /// The command's pid, which is also its process group id.
@@ -73,9 +70,7 @@ impl RunningJob {
     }
 
     fn witnessed_signals(&self) -> Vec<Event> {
-        let received = self.witness.as_ref().map(Witness::received).unwrap_or_default();
-        let signals = STOP_SIGNALS.into_iter().filter(|signal| received.contains(*signal));
-        signals.map(Event::Witnessed).collect()
+        self.witness.iter().flat_map(Witness::received_stops).map(Event::Witnessed).collect()
     }
 
     fn stop_witness(&mut self) {

@@ -15,11 +15,13 @@
 use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
-use leasehold_os::{self as os, SignalMask};
-use rustix::process::Pid;
+use leasehold_os as os;
+use rustix::process::{Pid, Signal};
 
 use crate::with_signals_blocked;
 
+/// The signals that `leasehold lock` turns into a [`StopRequest`](crate::control::StopRequest).
+const STOP_SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT];
 /// NixOS has no `/bin/cat`.
 const PROGRAMS: [&str; 2] = ["/bin/cat", "cat"];
 
@@ -30,6 +32,10 @@ impl Witness {
     pub(crate) fn start() -> Option<Self> {
         // A witness needs access to a process's signals, and is stopped when the last other child has been reaped.
         os::ignored_signals(rustix::process::getpid()).filter(|_| os::can_adopt_orphans())?;
+        Self::spawn()?.without_early_signals()
+    }
+
+    fn spawn() -> Option<Self> {
         PROGRAMS.iter().find_map(|program| {
             let mut cat = Command::new(program);
             cat.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path))).current_dir("/");
@@ -39,13 +45,24 @@ impl Witness {
         })
     }
 
+    /// Replaces a witness that has just started if it already has a signal. Until its exec, it was a process of this
+    /// executable, so `kill $(pidof leasehold)` may have signaled it. That stop would never be forwarded.
+    fn without_early_signals(self) -> Option<Self> {
+        if self.received_stops().is_empty() {
+            return Some(self);
+        }
+        self.stop();
+        Self::spawn()
+    }
+
     pub(crate) fn pid(&self) -> Pid {
         Pid::from_child(&self.0)
     }
 
-    /// Returns the signals that the witness has received. They cannot be cleared, except by replacing the witness.
-    pub(crate) fn received(&self) -> SignalMask {
-        os::pending_signals(self.pid()).unwrap_or_default()
+    /// Returns the stop signals that the witness has received. They cannot be cleared, except by replacing the witness.
+    pub(crate) fn received_stops(&self) -> Vec<Signal> {
+        let pending = os::pending_signals(self.pid()).unwrap_or_default();
+        STOP_SIGNALS.into_iter().filter(|signal| pending.contains(*signal)).collect()
     }
 
     /// Kills and reaps the witness. The caller must not have reaped it, because its pid could have been reused.
@@ -53,5 +70,26 @@ impl Witness {
         if self.0.kill().is_ok() {
             let _status = self.0.wait();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::process::kill_process;
+
+    use super::*;
+
+    #[test]
+    fn signal_during_the_start_does_not_count() {
+        // The fallbacks cannot read pending signals, and have no witness.
+        if os::pending_signals(rustix::process::getpid()).is_none() {
+            return;
+        }
+        let witness = Witness::spawn().unwrap();
+        kill_process(witness.pid(), Signal::TERM).unwrap();
+        assert_eq!(witness.received_stops(), [Signal::TERM]);
+        let witness = witness.without_early_signals().unwrap();
+        assert_eq!(witness.received_stops(), []);
+        witness.stop();
     }
 }

@@ -167,6 +167,10 @@ fn sigttin_and_sigttou_are_forwarded_without_a_terminal() {
 fn signal_to_all_leasehold_processes_is_forwarded() {
     let mut job = Job::start(r#"lock a -- sh -c "$JOB""#);
     let wrapper = job.wrapper.pid().cast_signed();
+    // Otherwise this could find the witness before its exec, and signal it long after that.
+    if !cfg!(feature = "posix-fallbacks") {
+        job.wait_for_witness();
+    }
     let executable = |pid: i32| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
     for pid in descendants(wrapper).into_iter().filter(|pid| executable(*pid) == executable(wrapper)) {
         kill_process(Pid::from_raw(pid).unwrap(), Signal::TERM).unwrap();
