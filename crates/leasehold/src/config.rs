@@ -23,7 +23,7 @@ use std::path::{Path, PathBuf};
 use leasehold_connection::args::ENDPOINT_DEFAULT;
 use leasehold_consensus::clock::Clock;
 use leasehold_consensus::storage::Storage;
-use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, read_cluster_size};
+use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, belongs_to_cluster, read_cluster_size};
 use leasehold_frontend::FrontendOptions;
 use leasehold_platform::net::{Dialer, is_loopback};
 use leasehold_platform::settings::{self, Secret, display_path};
@@ -223,6 +223,14 @@ impl Settings {
         }
         let rehearse_from = args.rehearse_from.or(file.rehearse_from);
         let is_loopback_only = listen_addresses.iter().all(|address| is_loopback(address));
+        if is_standalone {
+            let effect = if is_loopback_only || belongs_to_cluster(&data_dir) {
+                "running as a single-node cluster"
+            } else {
+                "beyond loopback, `cluster init` needs both, even for a single node"
+            };
+            warnings.push(format!("neither node-id nor peers is set: {effect}"));
+        }
         // Empty nodes may replace a lost cluster whose clients still hold locks, which only an operator can determine.
         // That is likely if other machines can connect.
         let bootstrap =

@@ -6,19 +6,17 @@
 //! there reports that it belongs neither to the backup's cluster nor to one that has replaced it.
 
 use futures_util::future::{join, join_all};
-use leasehold_platform::net::is_tls_required;
 use leasehold_proto::peer as pb;
-use tonic::Status;
 
 use crate::storage::backup::Backup;
-use crate::transport::{Transport, describe_failure};
+use crate::transport::Transport;
 
 /// What responds at the addresses of a backup.
 #[derive(Default)]
 pub(super) struct OldNodeSurvey {
     /// The nodes that have identified themselves, with their addresses.
     pub(super) responses: Vec<(String, pb::IdentifyResponse)>,
-    /// For each other address that accepts connections, the address and the error of `Identify`.
+    /// The other addresses that accept connections. Their errors are left out, because those advise how to connect.
     unidentified: Vec<String>,
 }
 
@@ -37,7 +35,7 @@ impl OldNodeSurvey {
         for (address, identity, is_open) in join_all(probes).await {
             match identity {
                 Ok(response) => survey.responses.push((address.clone(), response)),
-                Err(status) if is_open => survey.unidentified.push(format!("{address} ({})", describe_cause(&status))),
+                Err(_) if is_open => survey.unidentified.push(address.clone()),
                 Err(_) => {}
             }
         }
@@ -70,9 +68,4 @@ impl OldNodeSurvey {
             self.unidentified.join(", ")
         ))
     }
-}
-
-/// A client would mistake the old node's own words about TLS for a rejection of its connection to this node.
-fn describe_cause(status: &Status) -> String {
-    if is_tls_required(status) { "it requires TLS".to_owned() } else { describe_failure(status) }
 }

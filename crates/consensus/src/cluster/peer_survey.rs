@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use leasehold_failpoints::failpoint;
 use leasehold_platform::net::host_of;
 use leasehold_proto::peer as pb;
+use tonic::Code;
 
 use crate::options::NodeOptions;
 use crate::transport::Transport;
@@ -32,7 +33,8 @@ impl PeerSurvey {
                     let other = RaftId(response.node_id).number();
                     if !is_hostname(address) {
                         return Err(format!(
-                            "peers: {address} is listed as node {id}, but node {other} is running there"
+                            "peers: {address} is listed as node {id}, but node {other} is running there. Correct this \
+                             list, or set node-id and peers on that node"
                         ));
                     }
                     // After a pod has moved, its hostname can briefly resolve to a different pod.
@@ -40,6 +42,9 @@ impl PeerSurvey {
                     unreachable.push(format!("node {id} at {address}: node {other} is running there instead"));
                 }
                 Ok(response) => drop(responses.insert(*id, response)),
+                Err(status) if status.code() == Code::Unimplemented => {
+                    unreachable.push(format!("node {id} at {address}: not a peer port, which is 7401 by default"));
+                }
                 Err(status) => unreachable.push(format!("node {id} at {address}: {}", status.message())),
             }
         }

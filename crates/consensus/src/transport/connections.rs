@@ -218,7 +218,10 @@ impl Transport {
 
     /// Like `is_member_at`, but returns the member's client address, or the reason for the failure.
     pub(super) async fn verify_member_at(&self, address: &str, id: RaftId, member: &Member) -> Result<String, String> {
-        let response = self.identify(address).await.map_err(|status| describe_failure(&status))?;
+        let response = self.identify(address).await.map_err(|status| match status.source() {
+            Some(cause) => net::root_cause(cause),
+            None => status.message().to_owned(),
+        })?;
         if is_from_member(&response, id, member) {
             return Ok(response.address);
         }
@@ -276,14 +279,6 @@ impl Transport {
             .initial_stream_window_size(8 << 20)
             .initial_connection_window_size(16 << 20);
         Ok(self.dialer.connect_lazy(&endpoint))
-    }
-}
-
-/// Returns the cause of a failed call, for a message.
-pub(crate) fn describe_failure(status: &Status) -> String {
-    match status.source() {
-        Some(cause) => net::root_cause(cause),
-        None => status.message().to_owned(),
     }
 }
 

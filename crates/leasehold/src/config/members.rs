@@ -39,7 +39,6 @@ impl MemberSettings {
         let (node_id, data_dir, peers) = match (node_id, data_dir, peers) {
             (Some(node_id), Some(data_dir), Some(peers)) => (node_id, data_dir, peers),
             (None, Some(data_dir), None) => {
-                warnings.push("neither node-id nor peers is set: running as a single-node cluster".to_owned());
                 let listen = args.peer_listen.as_deref().or(file.peer_listen.as_deref()).unwrap_or(PEER_LISTEN_DEFAULT);
                 (1, data_dir, format!("1={}", connectable_address(settings::trim_quotes_and_whitespace(listen))))
             }

@@ -121,7 +121,7 @@ fn restore_is_rejected_while_the_old_node_runs_with_other_tls_settings() {
     for (old_secret, new_secret) in [(None, Some(&*first)), (Some(&*first), None), (Some(&*first), Some(&*second))] {
         let mut old = old_secret.map_or_else(Cluster::start, |secret| Cluster::start_secured(1, secret));
         let (backup, new) = (save_backup(&old), start_empty_node(new_secret));
-        let expected = format!("{UNIDENTIFIED}: {} (", old.listen_addresses()[1]);
+        let expected = format!("{UNIDENTIFIED}: {}. ", old.listen_addresses()[1]);
         assert_fails(new.run(["cluster", "init", "--from", &backup]), 65, &expected);
         assert_eq!(old.stop_first_node(), 0);
         assert_prints(new.run(["cluster", "init", "--from", &backup]), "restored the cluster");
@@ -155,7 +155,7 @@ fn restore_names_every_other_service_at_an_old_address_but_accepts_other_cluster
     let file = save_with(&services);
     for secret in [None, Some(&*secret)] {
         let rejected = start_empty_node(secret).run(["cluster", "init", "--from", &file]);
-        assert!(services.iter().all(|address| rejected.stderr.contains(&format!("{address} ("))), "{rejected:?}");
+        assert!(services.iter().all(|address| rejected.stderr.contains(address)), "{rejected:?}");
         assert_fails(rejected, 65, "If the address now belongs to something else");
     }
 

@@ -56,6 +56,9 @@ fn init_beyond_loopback_needs_peers_unless_the_cluster_exists() {
     let exposed = ["--secret-file", &secret, "--redis-listen=0.0.0.0:0"];
     let init = |flags: &[&str]| run_at(&address, &[&["init", "--secret-file", &secret], flags].concat());
 
+    let checked = run(leasehold().args(["serve", "--check", "--data-dir"]).arg(dir.path()).args(exposed));
+    assert!(checked.stderr.contains("`cluster init` needs both"), "{checked:?}");
+
     let node = start_alone(dir.path(), &address, &exposed);
     for flags in [&[][..], &["--without-backup"]] {
         assert_fails(init(flags), 65, "set node-id and peers on every node");
@@ -127,4 +130,14 @@ fn checks_fail_for_nodes_on_copies_of_one_data_directory() {
     run(Command::new("cp").arg("-Rp").arg(&original).arg(&copy)).expect_success();
     let _nodes = [start_ready(&original, &first, &[]), start_ready(&copy, &second, &[])];
     assert_all_checks_fail(&format!("{first},{second}"), &[&first, &second, "copies of the same data"]);
+}
+
+#[test]
+fn init_names_a_client_port_in_peers() {
+    let (dir, other, address) = (tempfile::tempdir().unwrap(), Cluster::start_empty(1, &[]), free_address());
+    let peers = format!("--peers=1=127.0.0.1:0,2={}", other.listen_addresses()[0]);
+    let _node = start_alone(dir.path(), &address, &["--node-id=1", &peers]);
+    eventually("init names the cause", || {
+        run_at(&address, &["init", "--timeout=2s"]).stderr.contains("not a peer port")
+    });
 }
