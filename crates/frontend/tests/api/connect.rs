@@ -141,7 +141,8 @@ async fn assert_unread_limit_enforced(options: FrontendOptions, limit: &str) {
             other => panic!("{other:?}"),
         }
     }
-    assert!(read > 20 && rejected > 0 && read + rejected == 400, "{read} read, {rejected} refused");
+    // The limit has room for 20 responses. More are read only if the stream sends some before the others are ready.
+    assert!(read >= 20 && rejected > 0 && read + rejected == 400, "{read} read, {rejected} refused");
     stream.send(vec![(1, OperationKind::List(v1::ListRequest::default()))]).await;
     assert!(matches!(stream.next_response(1).await, Body::List(_)), "reading responses frees capacity");
 }
