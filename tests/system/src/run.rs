@@ -93,7 +93,10 @@ impl TestRun {
         let mut cluster = Cluster::start(options).await?;
         cluster.enable_archive();
         let recorder = Recorder::new();
-        let clients = WorkloadOptions { pinned_client_per_endpoint: permit.is_none(), ..WorkloadOptions::new(seed) };
+        // The pages of 0.7.0 are no snapshots, so its nodes would fail C12.
+        let lists_locks = std::env::var_os("LEASEHOLD_OLD_BIN").is_none();
+        let clients =
+            WorkloadOptions { pinned_client_per_endpoint: permit.is_none(), lists_locks, ..WorkloadOptions::new(seed) };
         let workload = Workload::start(&cluster.endpoints(), &clients, &recorder).await?;
         let run = Self { cluster, workload, recorder, name: format!("{program}-{test}"), seed, _permit: permit };
         run.wait_for_progress().await?;

@@ -73,6 +73,8 @@ pub struct WorkloadOptions {
     pub seed: u64,
     /// Whether clients request minimum holds.
     pub sends_min_holds: bool,
+    /// Whether clients list locks.
+    pub lists_locks: bool,
     /// Receives the responses to the try-locks of raw gRPC clients.
     pub try_lock_observer: Option<Arc<dyn TryLockObserver>>,
     /// The resources that clients update while they hold an exclusive lock.
@@ -93,6 +95,7 @@ impl WorkloadOptions {
             pinned_client_per_endpoint: false,
             seed,
             sends_min_holds: false,
+            lists_locks: true,
             try_lock_observer: None,
             external_resources: None,
         }

@@ -75,7 +75,7 @@ impl Worker {
             80..87 => self.acquire_nested().await,
             87..91 => self.force_release().await,
             91..94 => self.acquire_in_new_session().await,
-            94..97 => self.list().await,
+            94..97 if self.options.lists_locks => self.list().await,
             _ => {
                 let name = self.random_lock_name();
                 self.client.get(&name).await.map(drop)
