@@ -32,8 +32,11 @@ class Thrown(Exception):
 
 
 def report(handle: str, event: str, text: object = "") -> None:
+    unwritten = (f"{handle} {event} {text}".replace("\n", " ") + "\n").encode(errors="replace")
     with _output:
-        os.write(1, (f"{handle} {event} {text}".replace("\n", " ") + "\n").encode(errors="replace"))
+        # The timer of shutdown.py interrupts a write that waits for room in the pipe.
+        while unwritten:
+            unwritten = unwritten[os.write(1, unwritten) :]
 
 
 def report_error(handle: str, error: BaseException) -> None:
