@@ -41,7 +41,7 @@ mod watch;
 // The admission test matches on these, so that a new policy or API does not compile without its cases.
 #[doc(hidden)]
 pub use {
-    calls::Policy,
+    calls::locks::Policy,
     metrics::{ALL_APIS, Api},
 };
 

@@ -24,7 +24,8 @@ use leasehold_consensus::{Completion, SubmitPipeline};
 use leasehold_state_machine::Operation;
 
 use crate::auth::ClientContext;
-use crate::calls::{CallHandler, CallTiming};
+use crate::calls::CallHandler;
+use crate::calls::context::CallTiming;
 use crate::error::CallResult;
 
 /// Unread bytes that a connection may have even when the node has reached `unread_bytes_max`, so that slow readers do

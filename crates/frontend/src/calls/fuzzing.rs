@@ -2,7 +2,8 @@
 
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
 
-use super::{CallTiming, pages};
+use crate::calls::context::CallTiming;
+use crate::calls::listing::pages;
 use crate::error::CallError;
 use crate::options::FrontendOptions;
 

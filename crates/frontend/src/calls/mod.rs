@@ -12,61 +12,17 @@
 //! - `counting` attributes calls to locks, namespaces and principals.
 //! - `node_health` decides whether this node accepts calls.
 
-mod access;
-mod acquire;
-mod admission;
-mod anonymous_clients;
-mod authorization;
-mod by_owner;
-mod call_metrics;
-mod cancel;
-mod cluster;
-mod contended;
-mod counting;
-mod dapr_app_ids;
+pub(crate) mod admin;
+pub(crate) mod context;
+pub(crate) mod dapr_app_ids;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
-mod generated_ids;
-mod history;
-mod hold;
-mod hold_subscribers;
-mod init;
-mod latency;
-mod lease;
-mod limits;
-mod list_scope;
-mod lock_page;
-mod loss_ages;
-mod memory;
-mod metrics_labels;
-mod mutex;
-mod node_health;
-mod orphans;
-mod owner_overrides;
-mod pages;
-mod passwordless;
-mod peer_queries;
-mod principal_locks;
-mod quotas;
-mod read;
-mod redaction;
-mod redis_assignments;
-mod redis_moves;
-mod redis_rejections;
-mod registry;
-mod release;
-mod renewal_batcher;
-mod revisions;
-mod session;
-mod settings;
-mod submit;
-mod time;
-mod top;
-mod tracked;
-mod trends;
-mod value;
-mod waits;
-mod watch;
+mod listing;
+pub(crate) mod locks;
+pub(crate) mod reads;
+pub(crate) mod redis_assignments;
+pub(crate) mod redis_rejections;
+pub(crate) mod statistics;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -82,31 +38,16 @@ use parking_lot::Mutex;
 use rand::RngExt;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};
-pub use self::admission::Policy;
-pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome, holder_summaries};
-pub(crate) use self::call_metrics::CallTimer;
-pub(crate) use self::cancel::CancelGuard;
-use self::cancel::{CancelQueue, Timeouts};
-pub(crate) use self::counting::CountedCall;
-pub(crate) use self::dapr_app_ids::AppIdMonitor;
-use self::generated_ids::RequestIdGenerator;
-pub(crate) use self::hold::{HoldContext, end_hold_response};
-pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
-use self::memory::MemoryLimit;
-pub(crate) use self::mutex::LockOptions;
-pub(crate) use self::node_health::{HealthMonitor, NodeHealth};
-use self::principal_locks::PrincipalScanCache;
-use self::quotas::Quotas;
-pub(crate) use self::read::state_lag_ms;
-pub(crate) use self::redis_assignments::{Assignment, AssignmentTable};
-pub(crate) use self::redis_rejections::RedisRejection;
+use self::context::{NodeHealth, Quotas};
+use self::dapr_app_ids::AppIdMonitor;
+use self::locks::{
+    CancelQueue, HoldSubscribers, HoldUpdate, MemoryLimit, RenewalBatcher, RequestIdGenerator, Timeouts, WaitEnd,
+    WaitRegistry, spawn_cleanup,
+};
+use self::reads::PrincipalScanCache;
+use self::redis_assignments::AssignmentTable;
 use self::redis_rejections::RejectionTable;
-pub(crate) use self::release::PendingRelease;
-use self::renewal_batcher::RenewalBatcher;
-pub(crate) use self::time::{CallTiming, uncapped_deadline};
-pub(crate) use self::waits::{WaitEnd, WaitRegistry};
-pub(crate) use self::watch::AuthorizedWatch;
+use self::statistics::{Totals, take_reading};
 use crate::activity::trends::Trends;
 use crate::activity::{Activity, FailedTries};
 use crate::auth::PasswordRegistry;
@@ -146,7 +87,7 @@ pub(crate) struct CallHandler {
     activity_hasher: FixedState,
     trends: Mutex<Trends>,
     /// The totals at the start of the previous step and of the current one.
-    latency_steps: Mutex<[latency::Totals; 2]>,
+    latency_steps: Mutex<[Totals; 2]>,
     /// By namespace and name, for tracked locks only.
     failed_tries: Mutex<BTreeMap<(String, String), FailedTries>>,
     pub(crate) quotas: Quotas,
@@ -173,14 +114,14 @@ impl CallHandler {
         let cancel_queue = CancelQueue::start(node.clone(), timeouts, stop.clone());
         let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
         let request_ids = RequestIdGenerator::new(node.id(), random::rng().random());
-        orphans::spawn_cleanup(node.clone(), request_ids.client_id(), stop.clone());
+        spawn_cleanup(node.clone(), request_ids.client_id(), stop.clone());
         let passwords = PasswordRegistry::start(node.clone(), &options, stop.clone());
         let memory_limit = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
         let quotas = Quotas::new(&options);
         let activity_hasher = FixedState::with_seed(random::rng().random());
         let started_at = Clock::system().monotonic();
-        let trends = Mutex::new(Trends::new(trends::take_reading(&node, 0)));
-        let totals = latency::Totals::read(&node, &node.write_timings(), 0);
+        let trends = Mutex::new(Trends::new(take_reading(&node, 0)));
+        let totals = Totals::read(&node, &node.write_timings(), 0);
         let calls = Arc::new(Self {
             node,
             options,

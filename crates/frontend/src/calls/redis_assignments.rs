@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use leasehold_consensus::NodeNumber;
 use prost::Message;
 
-use super::CallHandler;
-use super::peer_queries::REDIS_ASSIGNMENTS;
+use crate::calls::CallHandler;
+use crate::calls::context::REDIS_ASSIGNMENTS;
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AssignmentTable {

@@ -10,8 +10,9 @@ use leasehold_state_machine::{Role, truncated};
 
 pub(super) use self::table::RejectionTable;
 use self::table::entry_key;
-use super::{CallHandler, peer_queries};
 use crate::auth::ClientContext;
+use crate::calls::CallHandler;
+use crate::calls::context::peer_queries;
 
 const NAME_BYTES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 512;

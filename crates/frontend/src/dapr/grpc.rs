@@ -15,7 +15,8 @@ use super::locks::DaprIdentity;
 use super::tracked_call::TrackedCall;
 use crate::accept::call_limits::{self, REQUEST_BYTES_MAX};
 use crate::auth::{self, TOKEN_HEADER, bearer_token};
-use crate::calls::{CallTiming, UnlockOutcome};
+use crate::calls::context::CallTiming;
+use crate::calls::locks::UnlockOutcome;
 use crate::metrics::Api;
 
 pub(crate) struct DaprGrpcService {

@@ -28,7 +28,7 @@ use super::tracked_call::TrackedCall;
 use super::{DaprLocks, body};
 use crate::accept::connections::Peer;
 use crate::auth::{self, TOKEN_HEADER, bearer_token};
-use crate::calls::{CallTiming, NodeHealth};
+use crate::calls::context::{CallTiming, NodeHealth};
 use crate::error::status;
 use crate::metrics::Api;
 

@@ -5,7 +5,7 @@ use tracing::debug;
 
 use super::client::DaprClient;
 use super::error::DaprError;
-use crate::calls::CallTimer;
+use crate::calls::context::CallTimer;
 
 /// A call in progress.
 pub(super) struct TrackedCall {

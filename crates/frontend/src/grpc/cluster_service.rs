@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status, Streaming};
 use super::GrpcHandler;
 use super::unary::{admin_handlers, authenticate};
 use crate::accept::call_limits;
-use crate::calls::CallTiming;
+use crate::calls::context::CallTiming;
 use crate::error::status;
 use crate::metrics::Api;
 

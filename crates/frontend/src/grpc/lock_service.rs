@@ -11,7 +11,7 @@ use tonic::{Request, Response, Result, Streaming};
 use super::unary::{authenticate, begin_call, finish_call, instrumented_handlers};
 use super::{GrpcHandler, connect};
 use crate::accept::{call_limits, request_throttle};
-use crate::calls;
+use crate::calls::locks::acquire_call_label;
 use crate::error::status;
 use crate::metrics::Api;
 
@@ -51,7 +51,7 @@ impl LockService for GrpcHandler {
     }
 
     async fn acquire(&self, request: Request<v1::AcquireRequest>) -> Result<Response<v1::AcquireResponse>> {
-        let name = calls::acquire_call_label(request.get_ref());
+        let name = acquire_call_label(request.get_ref());
         let permit =
             if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
         let (call, time, client, message) = begin_call(&self.calls, name, request);

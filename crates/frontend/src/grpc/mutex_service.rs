@@ -7,7 +7,8 @@ use tonic::{Request, Response, Result};
 use super::GrpcHandler;
 use super::unary::{begin_call, finish_call};
 use crate::accept::call_limits;
-use crate::calls::{LockOptions, uncapped_deadline};
+use crate::calls::context::uncapped_deadline;
+use crate::calls::locks::LockOptions;
 
 /// Set by a channel that retries a call under its retry policy.
 const PREVIOUS_ATTEMPTS_HEADER: &str = "grpc-previous-rpc-attempts";

@@ -9,7 +9,8 @@ use tonic::{Request, Response, Result};
 
 use crate::accept::call_limits;
 use crate::auth::{ClientContext, bearer_token, principal_for_token};
-use crate::calls::{CallHandler, CallTimer, CallTiming};
+use crate::calls::CallHandler;
+use crate::calls::context::{CallTimer, CallTiming};
 use crate::error::{CallError, status};
 use crate::metrics::Api;
 
@@ -75,7 +76,7 @@ macro_rules! admin_handlers {
             Self: 'f,
         {
             Box::pin(async move {
-                let time = $crate::calls::CallTiming::from_metadata(request.metadata(), self.calls.options());
+                let time = $crate::calls::context::CallTiming::from_metadata(request.metadata(), self.calls.options());
                 let caller = $crate::grpc::unary::authenticate($crate::metrics::Api::Grpc, &request, &self.calls);
                 let result = self.calls.$method(request.into_inner(), time, caller).await;
                 $(let result = result.inspect_err(|error| caller.audit_if_denied(error, $audited));)?

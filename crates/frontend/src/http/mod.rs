@@ -20,7 +20,8 @@ use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
 use crate::accept::connections::Peer;
-use crate::calls::{CallHandler, NodeHealth};
+use crate::calls::CallHandler;
+use crate::calls::context::NodeHealth;
 use crate::metrics::{limit_use, namespaces, node_metrics, tracked};
 use crate::options::FrontendOptions;
 

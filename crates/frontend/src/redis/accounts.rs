@@ -6,7 +6,8 @@ use leasehold_state_machine::{AccessEntry, Principal, REDIS_DATABASE_MAX, RedisS
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::auth::{PasswordPrincipal, QuotaClass, has_token_prefix};
-use crate::calls::{CallHandler, CallTiming};
+use crate::calls::CallHandler;
+use crate::calls::context::CallTiming;
 use crate::options::{DEFAULT_USER, PASSWORD_BYTES_MAX, RedisOptions};
 
 /// The user and namespace of a connection.

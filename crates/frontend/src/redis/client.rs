@@ -29,7 +29,8 @@ use super::stream::ClientStream;
 use super::subscriptions::{Subscriptions, is_sentinel_subscription};
 use super::transactions::TransactionState;
 use crate::accept::slots::ConnectionSlot;
-use crate::calls::{CallTimer, CallTiming, CancelGuard};
+use crate::calls::context::{CallTimer, CallTiming};
+use crate::calls::locks::CancelGuard;
 use crate::error::CallError;
 use crate::{auth, metrics};
 

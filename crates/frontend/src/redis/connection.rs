@@ -26,7 +26,7 @@ use super::stream::ClientStream;
 use crate::accept::header_deadline::HEADER_TIMEOUT;
 use crate::accept::read_throttle;
 use crate::auth::QuotaClass;
-use crate::calls::CancelGuard;
+use crate::calls::locks::CancelGuard;
 
 /// A command that fails after this long is assumed to have waited for a leader. Commands that arrived in the meantime
 /// then fail fast.

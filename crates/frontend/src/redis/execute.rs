@@ -18,7 +18,7 @@
 //!    (`CommandContext::authorize_evaluation`). An anonymous holder is exempt for its own locks (M92).
 //! 3. After an evaluation that failed, or that read keys which it does not modify: `Evaluator` requires the `read` role
 //!    again, without that exemption (`CommandContext::check_read_access`).
-//! 4. Before an acquire is submitted: `calls/admission.rs` requires the `use` role.
+//! 4. Before an acquire is submitted: `calls/locks/admission.rs` requires the `use` role.
 //! 5. When the resulting command is applied: it carries the client's principal, and the state machine authorizes the
 //!    write (`state-machine/src/machine/authorization.rs`, M89).
 
@@ -44,7 +44,8 @@ use super::pipeline::Turn;
 use super::server::RedisServer;
 use super::stream::ClientStream;
 use super::transactions::PreparedTransaction;
-use crate::calls::{CallTiming, CancelGuard};
+use crate::calls::context::CallTiming;
+use crate::calls::locks::CancelGuard;
 use crate::error::CallError;
 use crate::{auth, validate};
 

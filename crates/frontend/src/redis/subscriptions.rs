@@ -17,7 +17,8 @@ use super::errors::{CommandError, Result};
 use super::sentinel::{MASTER_CHANNELS, MasterEvent, MasterWatcher, SentinelClient};
 use super::server::RedisServer;
 use crate::auth::ClientContext;
-use crate::calls::{AuthorizedWatch, CallTiming};
+use crate::calls::context::CallTiming;
+use crate::calls::reads::AuthorizedWatch;
 use crate::error::CallError;
 
 /// Maximum number of channels and patterns per connection.

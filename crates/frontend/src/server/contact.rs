@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::calls::NodeHealth;
+use crate::calls::context::NodeHealth;
 
 /// How often a lag is reported again.
 const LAG_REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,7 @@ use super::origin::with_origin_check;
 use super::plaintext::with_tls_check;
 use super::{FrontendError, ServerFuture, grpc};
 use crate::accept::connections::Acceptor;
-use crate::calls::NodeHealth;
+use crate::calls::context::NodeHealth;
 use crate::dapr::{DaprLocks, grpc_service, routes};
 use crate::metrics::Api;
 

@@ -17,7 +17,8 @@ use super::grpc_health::HealthHandler;
 use super::{FrontendError, overflow};
 use crate::accept::silence::PING_INTERVAL;
 use crate::accept::{call_limits, call_timeout, gzip, request_throttle};
-use crate::calls::{CallHandler, NodeHealth};
+use crate::calls::CallHandler;
+use crate::calls::context::NodeHealth;
 use crate::grpc;
 
 /// HTTP/2 flow-control window of one call.

@@ -28,10 +28,10 @@ use tracing::{info, warn};
 use self::contact::{Contact, election_duration, monitor_lag, monitor_leader};
 pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
 use crate::accept::connections::Acceptor;
-use crate::calls::{
-    AppIdMonitor, CallHandler, EventConsumers, HealthMonitor, HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd,
-    WaitRegistry,
-};
+use crate::calls::context::HealthMonitor;
+use crate::calls::dapr_app_ids::AppIdMonitor;
+use crate::calls::locks::{HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
+use crate::calls::{CallHandler, EventConsumers};
 use crate::http::{console, v1};
 use crate::metrics::{self, Api};
 use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};

@@ -12,7 +12,7 @@ use crate::source::{eval_int_expr, parse_constants, parse_struct_fields, strip_t
 
 const LIMITS_PATH: &str = "crates/state-machine/src/limits.rs";
 const OPTIONS_PATH: &str = "crates/frontend/src/options/mod.rs";
-const QUOTAS_PATH: &str = "crates/frontend/src/calls/quotas.rs";
+const QUOTAS_PATH: &str = "crates/frontend/src/calls/context/quotas.rs";
 const CALL_LIMITS_PATH: &str = "crates/frontend/src/accept/call_limits.rs";
 
 /// Limits whose name in errors matches neither a field of [`FrontendOptions`] nor a constant. Each entry is (name in

@@ -5,7 +5,9 @@ use leasehold_proto::v1::operation::Operation as Request;
 
 use super::response_queue::PendingResponse;
 use crate::auth::ClientContext;
-use crate::calls::{self, CallHandler, CallTimer, CallTiming, GuardedResponse};
+use crate::calls::CallHandler;
+use crate::calls::context::{CallTimer, CallTiming};
+use crate::calls::locks::{GuardedResponse, acquire_call_label};
 use crate::error::CallError;
 
 /// Maximum number of leases in a renewal whose response counts as small. A larger response counts against the limits on
@@ -14,7 +16,7 @@ const SMALL_RENEWAL_LEASES_MAX: usize = 16;
 
 pub(super) fn metric_label(request: &Request) -> &'static str {
     match request {
-        Request::Acquire(message) => calls::acquire_call_label(message),
+        Request::Acquire(message) => acquire_call_label(message),
         Request::Cancel(_) => "cancel_acquire",
         Request::Release(_) => "release",
         Request::Renew(_) => "renew",

@@ -10,7 +10,8 @@ use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer as Body;
 use prost::Message;
 
-use crate::calls::{CallHandler, CancelGuard};
+use crate::calls::CallHandler;
+use crate::calls::locks::CancelGuard;
 use crate::error::{CallError, status};
 use crate::multiplexer::FAIR_SHARE_BYTES;
 

@@ -12,7 +12,9 @@ use leasehold_proto::v1;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::ClientContext;
-use crate::calls::{AuthorizedWatch, CallHandler, CallTiming};
+use crate::calls::CallHandler;
+use crate::calls::context::CallTiming;
+use crate::calls::reads::AuthorizedWatch;
 use crate::error::CallError;
 
 /// Maximum number of unsent messages across all watches of a stream. No watch is polled while the limit is reached.

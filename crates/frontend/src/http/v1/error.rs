@@ -12,7 +12,7 @@ use tonic::Code;
 
 use super::{ENDPOINTS, json_response};
 use crate::auth::ClientContext;
-use crate::calls::CallTimer;
+use crate::calls::context::CallTimer;
 use crate::error::{CallError, status};
 
 /// An error of the HTTP API. The reasons are documented in docs/reference/errors.md.

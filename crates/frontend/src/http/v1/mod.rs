@@ -34,7 +34,8 @@ use self::event_cache::EventCache;
 use self::fields::JsonFields;
 use self::long_lived::LongRequestLimiter;
 use crate::accept::connections::Peer;
-use crate::calls::{CallHandler, CallTimer, CallTiming};
+use crate::calls::CallHandler;
+use crate::calls::context::{CallTimer, CallTiming};
 use crate::metrics::Api;
 
 const JSON_CONTENT_TYPE: &str = "application/json";

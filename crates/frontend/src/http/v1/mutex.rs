@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::fields::JsonFields;
 use super::{EndpointResult, LabeledResponse, RequestHandler};
-use crate::calls::LockOptions;
+use crate::calls::locks::LockOptions;
 use crate::error::CallResult;
 
 #[derive(Debug, Serialize)]

@@ -13,7 +13,7 @@ use super::super::execute::Program;
 use super::super::pipeline::Turn;
 use super::super::server::RedisServer;
 use super::{CommandResponse, RedisClient};
-use crate::calls::CallTimer;
+use crate::calls::context::CallTimer;
 use crate::metrics;
 
 /// A command that may run concurrently with others in a pipeline, and the account it runs under.

@@ -12,7 +12,7 @@ use super::super::listeners::PortKind;
 use super::super::server::RedisServer;
 use super::{CommandResponse, RedisClient};
 use crate::auth::QuotaClass;
-use crate::calls::RedisRejection;
+use crate::calls::redis_rejections::RedisRejection;
 use crate::error::{CallError, status};
 
 /// Unsupported commands that libraries send to detect features, and whose failure they tolerate.

@@ -4,7 +4,7 @@ use leasehold_redis::{Budget, CompanionKey, Effect, Entry, Environment, Evaluati
 use leasehold_state_machine::{Role, StateMachine};
 
 use super::{CommandContext, Program};
-use crate::calls::CountedCall;
+use crate::calls::statistics::CountedCall;
 use crate::error::CallResult;
 
 pub(super) struct ProgramCounter<'a> {

@@ -13,7 +13,7 @@ use rand::RngExt;
 
 use super::CommandContext;
 use super::snapshot::{LockSnapshot, hold_count};
-use crate::calls::{CancelGuard, CasOutcome, NewTtl};
+use crate::calls::locks::{CancelGuard, CasOutcome, NewTtl};
 use crate::error::CallError;
 use crate::redis::errors::{CommandError, Result};
 use crate::redis::policy;

@@ -3,7 +3,8 @@
 use leasehold_redis::{CompanionKey, Entry, HeldKey, names};
 use leasehold_state_machine::{ExclusiveHolder, FencingToken, HolderSummary, LogTime, StateMachine};
 
-use crate::calls::{holder_summaries, state_lag_ms};
+use crate::calls::context::state_lag_ms;
+use crate::calls::locks::holder_summaries;
 use crate::redis::errors::{CommandError, Result};
 
 pub(super) fn hold_count(holder: &ExclusiveHolder) -> Option<i64> {

@@ -11,7 +11,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::assignment::{NodeAddresses, SentinelClient, Topology};
-use crate::calls::{AssignmentTable, CallHandler};
+use crate::calls::CallHandler;
+use crate::calls::redis_assignments::AssignmentTable;
 
 /// The interval between polls while there are subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -11,7 +11,9 @@ use rand::RngExt;
 
 use super::message::{Operation, Request, ResponseBuffer};
 use crate::auth::ClientContext;
-use crate::calls::{CallHandler, CallTimer, CallTiming, HoldContext, end_hold_response};
+use crate::calls::CallHandler;
+use crate::calls::context::{CallTimer, CallTiming};
+use crate::calls::locks::{HoldContext, end_hold_response};
 use crate::error::{CallError, CallResult};
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};

@@ -32,7 +32,8 @@ use super::client::HttpClient;
 use super::error::HttpError;
 use crate::accept::connections::Peer;
 use crate::auth::ClientContext;
-use crate::calls::{CallHandler, CallTimer};
+use crate::calls::CallHandler;
+use crate::calls::context::CallTimer;
 use crate::metrics::Api;
 
 pub(super) const ENDPOINT_NAME: &str = "connect";

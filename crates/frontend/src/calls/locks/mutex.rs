@@ -1,0 +1,83 @@
+//! `Lock`, `Renew` and `Unlock`, which succeed only for yes. They add no lock rule: the node acts as the client of a
+//! hold, and turns every state other than `held` into an error.
+//!
+//! Each call fails at once on a node that has lost its cluster (`ping`). A plain gRPC channel cannot move a pending
+//! call, but it retries UNAVAILABLE on another node.
+
+mod lock;
+mod validity;
+
+use leasehold_consensus::SubmitError;
+use leasehold_proto::v1;
+use leasehold_proto::v1::hold_response::State;
+use leasehold_state_machine::DenialReason;
+
+pub(crate) use self::lock::LockOptions;
+use self::validity::Validity;
+use crate::auth::ClientContext;
+use crate::calls::CallHandler;
+use crate::calls::context::CallTiming;
+use crate::error::{CallError, CallResult};
+use crate::validate;
+
+impl CallHandler {
+    /// Renews the hold of a handle.
+    pub(crate) async fn renew_mutex(
+        &self,
+        message: v1::MutexRenewRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::MutexRenewResponse> {
+        let renewal = validate::decode_handle(&message.handle)?;
+        self.ping()?;
+        let name = renewal.locks[0].name.clone();
+        match self.run_hold(self.validate_hold(renewal, &client)?, time, client).await {
+            Ok(State::Held(held)) => {
+                let validity = Validity::new(time.started_at(), time.started_at(), held.ttl_ms);
+                if validity.left().is_zero() {
+                    // The renewal took longer than the TTL, so it does not show that the lock is held now.
+                    return Err(SubmitError::OutcomeUnknown.into());
+                }
+                Ok(v1::MutexRenewResponse {
+                    renew_after_ms: validity.renew_after_ms(),
+                    valid_for_ms: validity.valid_for_ms(),
+                })
+            }
+            Ok(State::Lost(lost)) => Err(lost_error(name, lost.reason(), &lost.note)),
+            Ok(State::Waiting(_) | State::Refused(_)) => Err(CallError::UnexpectedOutcome { command: "Hold" }),
+            // The request differs from the hold's first one. A handle repeats every field, so the principal differs.
+            Err(CallError::InvalidField { field, .. }) if field == "id" => {
+                Err(client.denial_error(&self.node.state(), DenialReason::NotOwner).with_lock(Some(&name)))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Ends the hold of a handle.
+    pub(crate) async fn unlock_mutex(
+        &self,
+        message: v1::MutexUnlockRequest,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<v1::MutexUnlockResponse> {
+        let v1::HoldRequest { id, mut locks, .. } = validate::decode_handle(&message.handle)?;
+        self.ping()?;
+        let ended = self.end_hold(v1::EndHoldRequest { id, exit_status: None }, time, client).await?;
+        if ended.released {
+            Ok(v1::MutexUnlockResponse {})
+        } else {
+            Err(lost_error(locks.remove(0).name, ended.reason(), ""))
+        }
+    }
+}
+
+/// `note` is the reason given for a force-release, or empty.
+fn lost_error(name: String, reason: v1::LossReason, note: &str) -> CallError {
+    let cause = match reason {
+        v1::LossReason::Expired => "it expired",
+        v1::LossReason::Forced => "it was force-released",
+        v1::LossReason::Unspecified => "the cluster has no record of it",
+        _ => "it was released",
+    };
+    CallError::LockLost { name, cause: if note.is_empty() { cause.to_owned() } else { format!("{cause} ({note})") } }
+}
