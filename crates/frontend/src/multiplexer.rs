@@ -24,7 +24,7 @@ use leasehold_consensus::{Completion, SubmitPipeline};
 use leasehold_state_machine::Operation;
 
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::CallTiming;
 use crate::error::CallResult;
 
@@ -40,7 +40,7 @@ pub(crate) trait Adapter: Sized {
     /// The result of a call that runs as a future.
     type Output;
 
-    fn new(calls: &Arc<CallHandler>) -> Self;
+    fn new(calls: &Arc<Calls>) -> Self;
 
     fn kind(request: &Self::Request) -> RequestKind;
 
@@ -84,7 +84,7 @@ pub(crate) enum Results<T> {
 }
 
 pub(crate) struct Multiplexer<A: Adapter> {
-    pub(crate) calls: Arc<CallHandler>,
+    pub(crate) calls: Arc<Calls>,
     pub(crate) client: ClientContext,
     /// Requests that have been read but not started.
     queued: std::vec::IntoIter<A::Request>,
@@ -98,10 +98,10 @@ pub(crate) struct Multiplexer<A: Adapter> {
 }
 
 impl<A: Adapter> Multiplexer<A> {
-    pub(crate) fn new(calls: Arc<CallHandler>, client: ClientContext) -> Self {
+    pub(crate) fn new(calls: Arc<Calls>, client: ClientContext) -> Self {
         Self {
             queued: Vec::new().into_iter(),
-            submissions: calls.node().new_pipeline(),
+            submissions: calls.context.node().new_pipeline(),
             outliving_count: 0,
             completions: Vec::new(),
             futures: FuturesUnordered::new(),
@@ -136,7 +136,7 @@ impl<A: Adapter> Multiplexer<A> {
 
     fn has_capacity(&self, adapter: &A) -> bool {
         let count = self.submissions.len() + self.futures.len() - self.wait_count + adapter.unsent_count();
-        count < self.calls.options().stream_operations_max
+        count < self.calls.context.options().stream_operations_max
     }
 
     /// Queues the requests of a message.
@@ -154,11 +154,11 @@ impl<A: Adapter> Multiplexer<A> {
         if !self.can_start(adapter) {
             return;
         }
-        let time = CallTiming::start(None, self.calls.options());
+        let time = CallTiming::start(None, self.calls.context.options());
         for _ in 0..count_max {
             let Some(request) = self.queued.next() else { return };
             match A::kind(&request) {
-                RequestKind::Ping => adapter.respond_to_ping(request, self.calls.ping()),
+                RequestKind::Ping => adapter.respond_to_ping(request, self.calls.context.ping()),
                 RequestKind::Release | RequestKind::Other => adapter.start(self, request, time),
             }
             if !self.can_start(adapter) {
@@ -178,11 +178,11 @@ impl<A: Adapter> Multiplexer<A> {
     #[inline]
     pub(crate) fn submit_release(&mut self, command: A::Command, release: Operation, time: CallTiming) {
         debug_assert!(A::outlives_connection(&command));
-        if !self.calls.may_override_owner(&self.client, &release) {
+        if !self.calls.context.may_override_owner(&self.client, &release) {
             return self.submit(command, release, time);
         }
         self.outliving_count += 1;
-        self.submissions.track(command, self.calls.spawn_audited(self.client, release, time.deadline()));
+        self.submissions.track(command, self.calls.context.spawn_audited(self.client, release, time.deadline()));
     }
 
     /// Starts a call that needs more than a single command. A disconnect drops it. The adapter must limit the number of
@@ -245,7 +245,7 @@ impl<A: Adapter> Multiplexer<A> {
         drop(adapter);
         // This adapter only collects the responses to invalid releases.
         let mut adapter = A::new(&self.calls);
-        let time = CallTiming::start(None, self.calls.options());
+        let time = CallTiming::start(None, self.calls.context.options());
         for request in std::mem::take(&mut self.queued).chain(unread) {
             if A::kind(&request) == RequestKind::Release {
                 adapter.start(&mut self, request, time);

@@ -24,7 +24,7 @@ use super::request_throttle::OpenCallCounter;
 use super::silence::{CALL_SILENCE_MAX, SilenceTimer};
 use super::slots::{ConnectionSlot, ConnectionSlots};
 use super::streaming::StreamingFlag;
-use crate::calls::CallHandler;
+use crate::calls::context::CallContext;
 use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 
 /// Delay after a failed accept, for example when the process is out of file descriptors.
@@ -37,7 +37,7 @@ const DISCARD_BUFFER_BYTES: usize = 8 * 1024;
 pub(crate) struct Acceptor {
     listener: Listener,
     slots: Arc<ConnectionSlots>,
-    handler: Arc<CallHandler>,
+    call_context: Arc<CallContext>,
     abort: CancellationToken,
     gauge: ConnectionGauge,
 }
@@ -82,15 +82,15 @@ pub(crate) struct Connection {
 impl Acceptor {
     /// Creates an acceptor that allows at most `connections_max` open connections (an option of `handler`). Canceling
     /// `abort` closes all of them.
-    pub(crate) fn new(api: Api, listener: Listener, handler: Arc<CallHandler>, abort: CancellationToken) -> Self {
-        let listener = match &handler.options().security {
+    pub(crate) fn new(api: Api, listener: Listener, call_context: Arc<CallContext>, abort: CancellationToken) -> Self {
+        let listener = match &call_context.options().security {
             Some(security) => listener.with_tls(security.port(api.protocol(), api.name())),
             None => listener,
         };
         Self {
             listener,
-            slots: ConnectionSlots::new(handler.options().connections_max),
-            handler,
+            slots: ConnectionSlots::new(call_context.options().connections_max),
+            call_context,
             abort,
             gauge: ConnectionGauge::for_api(api),
         }
@@ -103,9 +103,9 @@ impl Acceptor {
             tokio::task::yield_now().await;
             match self.listener.accept().await {
                 Ok((stream, address)) => {
-                    let stream = stream.behind(self.handler.options().client_gate.clone());
+                    let stream = stream.behind(self.call_context.options().client_gate.clone());
                     let Some(slot) = self.slots.allocate(Supply::now(), &self.abort) else { continue };
-                    let idle_max = self.handler.options().idle_timeout;
+                    let idle_max = self.call_context.options().idle_timeout;
                     let connection = Connection {
                         stream,
                         idle_max,
@@ -115,7 +115,7 @@ impl Acceptor {
                         streaming: StreamingFlag::default(),
                         abort: Box::pin(slot.close_token.clone().cancelled_owned()),
                         slot,
-                        read_throttle: ReadThrottle::new(Arc::clone(&self.handler)),
+                        read_throttle: ReadThrottle::new(Arc::clone(&self.call_context)),
                         header_deadline: HeaderDeadline::new(HEADER_TIMEOUT.min(idle_max)),
                         end: DeferredEnd::default(),
                         is_shut_down: false,

@@ -14,7 +14,7 @@ use tokio::time::Sleep;
 
 use super::slots::ConnectionSlot;
 use crate::auth::QuotaClass;
-use crate::calls::CallHandler;
+use crate::calls::context::CallContext;
 
 /// Number of bytes that a connection may send before it is throttled.
 pub(crate) const UNTHROTTLED_BYTES: usize = 16 * 1024;
@@ -26,15 +26,15 @@ pub(crate) const BYTES_PER_REQUEST: usize = 8 * 1024;
 const THROTTLED_TIME_MAX: Duration = Duration::from_secs(30);
 
 pub(super) struct ReadThrottle {
-    handler: Arc<CallHandler>,
+    call_context: Arc<CallContext>,
     credit_bytes: usize,
     refill: Option<BoxFuture<'static, ()>>,
     deadline: Option<Pin<Box<Sleep>>>,
 }
 
 impl ReadThrottle {
-    pub(super) fn new(handler: Arc<CallHandler>) -> Self {
-        Self { handler, credit_bytes: UNTHROTTLED_BYTES, refill: None, deadline: None }
+    pub(super) fn new(call_context: Arc<CallContext>) -> Self {
+        Self { call_context, credit_bytes: UNTHROTTLED_BYTES, refill: None, deadline: None }
     }
 
     /// Returns the number of bytes that may be read now, or `None` if there is no limit.
@@ -57,7 +57,7 @@ impl ReadThrottle {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
         if self.credit_bytes == 0 {
-            let refill = self.refill.get_or_insert_with(|| self.handler.reserve_unauthenticated(1).wait().boxed());
+            let refill = self.refill.get_or_insert_with(|| self.call_context.reserve_unauthenticated(1).wait().boxed());
             ready!(refill.poll_unpin(cx));
             (self.credit_bytes, self.refill) = (BYTES_PER_REQUEST, None);
         }

@@ -23,7 +23,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, Sleep};
 
 use super::slots::ConnectionSlot;
-use crate::calls::CallHandler;
+use crate::calls::context::CallContext;
 
 /// These calls name a token or a hold, so a late one cannot free a later grant.
 const PATHS: [&str; 5] = [
@@ -43,7 +43,7 @@ fn is_release(request: &Request) -> bool {
 }
 
 /// Handles any request. If this future is dropped, a release continues in the background.
-pub(super) async fn run(calls: &CallHandler, slot: &ConnectionSlot, mut request: Request, next: Next) -> Response {
+pub(super) async fn run(context: &CallContext, slot: &ConnectionSlot, mut request: Request, next: Next) -> Response {
     if !is_release(&request) {
         // Nobody would receive a grant. No waker is needed: the server soon drops this future anyway.
         let has_ended =
@@ -60,7 +60,8 @@ pub(super) async fn run(calls: &CallHandler, slot: &ConnectionSlot, mut request:
         let until_error = |body: Body| body.into_data_stream().take_while(|chunk| future::ready(chunk.is_ok()));
         request = request.map(|body| Body::from_stream(until_error(body)));
     }
-    SpawnOnDrop { call: Some(next.run(request).boxed()), permits: Arc::clone(&calls.quotas.background_releases) }.await
+    SpawnOnDrop { call: Some(next.run(request).boxed()), permits: Arc::clone(&context.quotas().background_releases) }
+        .await
 }
 
 struct SpawnOnDrop {

@@ -20,7 +20,7 @@ use super::connections::Peer;
 use super::releases;
 use super::slots::ConnectionSlot;
 use crate::auth::{QuotaClass, TOKEN_HEADER, bearer_token, find_token, principal_for_token};
-use crate::calls::CallHandler;
+use crate::calls::context::CallContext;
 use crate::quota::Reservation;
 
 /// Number of initial requests per connection that are not throttled, so that health probes succeed regardless of the
@@ -43,14 +43,14 @@ impl Drop for OpenCallGuard {
     }
 }
 
-pub(crate) fn with_throttling(routes: Router, calls: &Arc<CallHandler>) -> Router {
-    routes.layer(from_fn_with_state(Arc::clone(calls), throttle_unauthenticated))
+pub(crate) fn with_throttling(routes: Router, context: &Arc<CallContext>) -> Router {
+    routes.layer(from_fn_with_state(Arc::clone(context), throttle_unauthenticated))
 }
 
 /// Records the quota class of a batch of `requests` on a connection. Returns a reservation to wait for if they are
 /// throttled.
 pub(crate) fn admit_requests(
-    calls: &CallHandler,
+    context: &CallContext,
     slot: &ConnectionSlot,
     quota_class: QuotaClass,
     requests: usize,
@@ -58,16 +58,18 @@ pub(crate) fn admit_requests(
     let quota_class = match (quota_class, slot.quota_class()) {
         // A proxy multiplexes many clients over one connection. One unauthenticated client must not get the others
         // throttled.
-        (QuotaClass::Unauthenticated, QuotaClass::Token(earlier)) => calls.quota_class(Some(Principal::Token(earlier))),
+        (QuotaClass::Unauthenticated, QuotaClass::Token(earlier)) => {
+            context.quota_class(Some(Principal::Token(earlier)))
+        }
         _ => quota_class,
     };
     slot.set_quota_class(quota_class);
     let must_wait = quota_class == QuotaClass::Unauthenticated
         && slot.add_unauthenticated_requests(requests) > UNTHROTTLED_REQUESTS;
-    must_wait.then(|| calls.reserve_unauthenticated(requests))
+    must_wait.then(|| context.reserve_unauthenticated(requests))
 }
 
-async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request: Request, next: Next) -> Response {
+async fn throttle_unauthenticated(State(context): State<Arc<CallContext>>, request: Request, next: Next) -> Response {
     let extensions = request.extensions();
     let (slot, open_calls, has_proven_secret) =
         match (extensions.get::<ConnectionInfo>(), extensions.get::<ConnectInfo<Peer>>()) {
@@ -76,14 +78,14 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
             (None, None) => unreachable!("both servers attach the connection to each request"),
         };
     let quota_class =
-        if has_proven_secret { QuotaClass::Unrestricted } else { quota_class_of(request.headers(), &calls) };
-    let reservation = admit_requests(&calls, slot, quota_class, 1);
+        if has_proven_secret { QuotaClass::Unrestricted } else { quota_class_of(request.headers(), &context) };
+    let reservation = admit_requests(&context, slot, quota_class, 1);
     let slot = Arc::clone(slot);
     if slot.quota_class() != QuotaClass::Unauthenticated {
-        return releases::run(&calls, &slot, request, next).await;
+        return releases::run(&context, &slot, request, next).await;
     }
     let (other_calls, call) = (open_calls.0.fetch_add(1, Ordering::Relaxed), OpenCallGuard(open_calls.clone()));
-    if other_calls >= OPEN_CALLS_MAX + calls.node().state().anonymous_lease_count() {
+    if other_calls >= OPEN_CALLS_MAX + context.state().anonymous_lease_count() {
         slot.close_token.cancel();
         return StatusCode::TOO_MANY_REQUESTS.into_response();
     }
@@ -95,16 +97,16 @@ async fn throttle_unauthenticated(State(calls): State<Arc<CallHandler>>, request
         let _open = &call;
         error
     };
-    releases::run(&calls, &slot, request, next).await.map(|body| Body::new(body.map_err(keep_open)))
+    releases::run(&context, &slot, request, next).await.map(|body| Body::new(body.map_err(keep_open)))
 }
 
 /// Returns the highest quota class among the credentials in `headers`.
-fn quota_class_of(headers: &HeaderMap, calls: &CallHandler) -> QuotaClass {
+fn quota_class_of(headers: &HeaderMap, context: &CallContext) -> QuotaClass {
     let authorization =
         headers.get(AUTHORIZATION).map(|value| bearer_token(value.as_bytes()).unwrap_or(value.as_bytes()));
     let tokens = [authorization, headers.get(TOKEN_HEADER).map(HeaderValue::as_bytes)];
-    let state = calls.node().state();
-    let class_of_token = |token| match find_token(&calls.options().dapr.tokens, token) {
+    let state = context.state();
+    let class_of_token = |token| match find_token(&context.options().dapr.tokens, token) {
         Some(_) => QuotaClass::Token(TokenHash::from_token(token)),
         None => QuotaClass::from_principal(principal_for_token(token, &state), &state),
     };

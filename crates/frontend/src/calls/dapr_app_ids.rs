@@ -3,10 +3,14 @@
 //!
 //! The two kinds of call may reach different nodes, so each node derives them from the grants that it applies.
 
-use leasehold_state_machine::{Event, EventKind, LogTime, StateMachine};
+use futures_util::future::BoxFuture;
+use leasehold_state_machine::{Event, EventKind, LogTime, Role, StateMachine};
 use parking_lot::Mutex;
 use tracing::warn;
 
+use crate::auth::ClientContext;
+use crate::calls::admin::{ApiReport, ApiReporter};
+use crate::calls::context::CallContext;
 use crate::metrics::Api;
 use crate::options::{AppIdSource, DaprOptions, KeyPrefix, SEPARATOR};
 
@@ -70,11 +74,15 @@ impl AppIdMonitor {
             }
         }
     }
+}
 
-    /// Returns the namespace and the warning of each affected store.
-    pub(crate) fn warnings(&self, now: LogTime) -> impl Iterator<Item = (&str, String)> {
-        let affected = self.0.iter().filter(move |store| store.sightings.lock().are_both_recent(now));
-        affected.map(|store| (store.namespace.as_str(), store.warning()))
+impl ApiReporter for AppIdMonitor {
+    fn report<'a>(&'a self, context: &'a CallContext, client: &'a ClientContext) -> BoxFuture<'a, ApiReport> {
+        let state = context.state();
+        let readable = self.0.iter().filter(|store| client.check_role(&state, Role::Read, &store.namespace).is_ok());
+        let affected = readable.filter(|store| store.sightings.lock().are_both_recent(state.now()));
+        let warnings = affected.map(WatchedStore::warning).collect();
+        Box::pin(std::future::ready(ApiReport { warnings, ..Default::default() }))
     }
 }
 

@@ -7,10 +7,13 @@
 use std::collections::BTreeMap;
 
 use leasehold_consensus::NodeNumber;
+use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
-use crate::calls::CallHandler;
-use crate::calls::context::REDIS_ASSIGNMENTS;
+use crate::calls::context::{CallContext, PeerQueryHandler};
+
+/// The peer query that exchanges tables. Its name is followed by one table, and the response is another.
+const QUERY: &[u8] = b"redis-assignments:";
 
 #[derive(Clone, PartialEq, Eq, Message)]
 pub(crate) struct AssignmentTable {
@@ -40,19 +43,28 @@ impl AssignmentTable {
     }
 }
 
-impl CallHandler {
-    /// Exchanges tables with the other nodes.
-    pub(crate) async fn exchange_redis_assignments(&self) {
-        let request = [REDIS_ASSIGNMENTS, &self.redis_assignments.lock().encode_to_vec()].concat();
-        for table in self.query_peers(&request).await.into_values().filter_map(Result::ok) {
-            self.redis_assignments.lock().merge(&table);
-        }
+/// This node's table. A node without a Redis port has one too, and passes on what it receives.
+#[derive(Default)]
+pub(crate) struct Assignments(Mutex<AssignmentTable>);
+
+impl Assignments {
+    pub(crate) fn table(&self) -> MutexGuard<'_, AssignmentTable> {
+        self.0.lock()
     }
 
-    /// Merges the encoded table of another node, and returns the result.
-    pub(super) fn merge_redis_assignments(&self, encoded: &[u8]) -> Option<Vec<u8>> {
-        let other = AssignmentTable::decode(encoded).ok()?;
-        let mut table = self.redis_assignments.lock();
+    /// Exchanges tables with the other nodes.
+    pub(crate) async fn exchange(&self, context: &CallContext) {
+        let request = [QUERY, &self.table().encode_to_vec()].concat();
+        for table in context.query_peers(&request).await.into_values().filter_map(Result::ok) {
+            self.table().merge(&table);
+        }
+    }
+}
+
+impl PeerQueryHandler for Assignments {
+    fn respond(&self, query: &[u8]) -> Option<Vec<u8>> {
+        let other = AssignmentTable::decode(query.strip_prefix(QUERY)?).ok()?;
+        let mut table = self.table();
         table.merge(&other);
         Some(table.encode_to_vec())
     }

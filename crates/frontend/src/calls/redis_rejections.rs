@@ -4,16 +4,20 @@ mod table;
 
 use std::net::SocketAddr;
 
+use futures_util::future::BoxFuture;
 use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Role, truncated};
+use parking_lot::Mutex;
+use prost::Message;
 
-pub(super) use self::table::RejectionTable;
-use self::table::entry_key;
+use self::table::{RejectionTable, entry_key};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
-use crate::calls::context::peer_queries;
+use crate::calls::admin::{ApiReport, ApiReporter};
+use crate::calls::context::{CallContext, PeerQueryHandler};
 
+/// The peer query whose response is a `RedisRejections`.
+const QUERY: &[u8] = b"redis-rejections";
 const NAME_BYTES_MAX: usize = 64;
 const MESSAGE_BYTES_MAX: usize = 512;
 
@@ -32,15 +36,19 @@ pub(crate) struct RedisRejection<'a> {
     pub(crate) message: &'a str,
 }
 
-impl CallHandler {
+/// The commands that this node has rejected. A node without a Redis port has one too, and reports those of the others.
+#[derive(Default)]
+pub(crate) struct RejectedCommands(Mutex<RejectionTable>);
+
+impl RejectedCommands {
     /// Counts a rejection, and logs its first occurrence.
-    pub(crate) fn record_redis_rejection(&self, rejection: RedisRejection<'_>) {
+    pub(crate) fn record(&self, rejection: RedisRejection<'_>) {
         let RedisRejection { namespace, client_name, library, peer, kind, command, message } = rejection;
         let [client_name, library, command] =
             [client_name, library, command].map(|name| truncated(name, NAME_BYTES_MAX));
         let message = truncated(message, MESSAGE_BYTES_MAX);
         let rejection = RedisRejection { client_name, library, command, message, ..rejection };
-        let should_log = self.redis_rejections.lock().record(rejection, Clock::system().monotonic());
+        let should_log = self.0.lock().record(rejection, Clock::system().monotonic());
         if should_log {
             let [client, library] = [client_name, library].map(leasehold_json::non_empty);
             // `debug bundle` recognizes by the `namespace` field that this line contains names.
@@ -51,17 +59,15 @@ impl CallHandler {
         }
     }
 
-    pub(super) fn local_redis_rejections(&self) -> v1::RedisRejections {
-        let entries = self.redis_rejections.lock().list(Clock::system().monotonic());
+    fn local_rejections(&self) -> v1::RedisRejections {
+        let entries = self.0.lock().list(Clock::system().monotonic());
         v1::RedisRejections { entries, ..Default::default() }
     }
 
-    /// Returns the cluster status with the rejections of all nodes and the warnings about Dapr, for the
-    /// namespaces that `client` may read.
-    pub(crate) async fn status_with_redis_rejections(&self, client: &ClientContext) -> v1::StatusResponse {
-        let query = self.query_peers::<v1::RedisRejections>(peer_queries::REDIS_REJECTIONS);
-        let (status, mut responses) = tokio::join!(Box::pin(self.cluster_status()), Box::pin(query));
-        responses.insert(self.node.id(), Ok(self.local_redis_rejections()));
+    /// Returns the rejections of all nodes, in the namespaces that `client` may read.
+    async fn collect(&self, context: &CallContext, client: &ClientContext) -> v1::RedisRejections {
+        let mut responses = context.query_peers::<v1::RedisRejections>(QUERY).await;
+        responses.insert(context.node().id(), Ok(self.local_rejections()));
         let mut all = v1::RedisRejections::default();
         for (node, response) in responses {
             let with_node = |entry| v1::RedisRejection { nodes: vec![node], ..entry };
@@ -71,13 +77,23 @@ impl CallHandler {
             }
         }
         merge_entries(&mut all.entries);
-        let state = self.node.state();
+        let state = context.state();
         all.entries.retain(|entry| client.check_role(&state, Role::Read, &entry.namespace).is_ok());
-        let warnings = self.app_ids.warnings(state.now());
-        let warnings = warnings.filter(|(namespace, _)| client.check_role(&state, Role::Read, namespace).is_ok());
-        let advice = [status.advice].into_iter().chain(warnings.map(|(_, warning)| warning));
-        let advice = advice.filter(|text| !text.is_empty()).collect::<Vec<_>>().join("; ");
-        v1::StatusResponse { redis_rejections: Some(all), advice, ..status }
+        all
+    }
+}
+
+impl PeerQueryHandler for RejectedCommands {
+    fn respond(&self, query: &[u8]) -> Option<Vec<u8>> {
+        (query == QUERY).then(|| self.local_rejections().encode_to_vec())
+    }
+}
+
+impl ApiReporter for RejectedCommands {
+    fn report<'a>(&'a self, context: &'a CallContext, client: &'a ClientContext) -> BoxFuture<'a, ApiReport> {
+        Box::pin(async move {
+            ApiReport { redis_rejections: Some(self.collect(context, client).await), ..Default::default() }
+        })
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn grpc_service(locks: Arc<DaprLocks>, listener_app_id: Option<Arc<st
 impl DaprGrpcService {
     async fn begin_call<T>(&self, request: &Request<T>, call: &'static str) -> Result<(TrackedCall, CallTiming)> {
         let metadata = request.metadata();
-        let time = CallTiming::from_metadata(metadata, self.locks.calls.options());
+        let time = CallTiming::from_metadata(metadata, self.locks.context.options());
         let bytes = |name| metadata.get(name).map(|value| value.as_encoded_bytes());
         let token = bytes(TOKEN_HEADER).or_else(|| bytes("authorization").and_then(bearer_token));
         let mut authenticated = self.locks.authenticate(token, time).await;

@@ -80,7 +80,7 @@ struct Component {
 
 /// Builds the routes for one listener. `listener_app_id` is the app id configured for that listener, if any.
 pub(crate) fn routes(locks: Arc<DaprLocks>, health: NodeHealth, listener_app_id: Option<Arc<str>>) -> Router {
-    let request_timeout = locks.calls.options().default_timeout + TIMEOUT_MARGIN;
+    let request_timeout = locks.context.options().default_timeout + TIMEOUT_MARGIN;
     let routes = Router::new()
         .route("/v1.0-alpha1/lock/{store}", post(try_lock))
         .route("/v1.0-alpha1/unlock/{store}", post(unlock))
@@ -142,7 +142,7 @@ impl ListenerState {
     }
 
     fn call_timing(&self) -> CallTiming {
-        CallTiming::start(None, self.locks.calls.options())
+        CallTiming::start(None, self.locks.context.options())
     }
 }
 

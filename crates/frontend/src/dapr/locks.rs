@@ -11,9 +11,8 @@ use leasehold_state_machine::{Limit, Principal, Rejection};
 use super::client::DaprClient;
 use super::error::{DaprError, LockFailure, quote_truncated};
 use crate::auth::{PasswordPrincipal, find_token, principal_for_token};
-use crate::calls::CallHandler;
-use crate::calls::context::CallTiming;
-use crate::calls::locks::{CancelGuard, UnlockOutcome};
+use crate::calls::context::{CallContext, CallTiming};
+use crate::calls::locks::{CancelGuard, LockCalls, UnlockOutcome};
 use crate::error::CallError;
 use crate::options::{DaprOptions, DaprStore, DaprToken, KeyPrefix, SEPARATOR, lowercase_per_char};
 use crate::validate;
@@ -28,7 +27,8 @@ const MS_PER_SECOND: u64 = 1_000;
 /// The transport-independent implementation of Dapr's lock API.
 pub(crate) struct DaprLocks {
     options: DaprOptions,
-    pub(crate) calls: Arc<CallHandler>,
+    pub(crate) context: Arc<CallContext>,
+    lock_calls: Arc<LockCalls>,
 }
 
 /// The identity of a client that passed authentication.
@@ -58,9 +58,9 @@ impl TryLockOutcome {
 }
 
 impl DaprLocks {
-    pub(crate) fn new(calls: Arc<CallHandler>) -> Arc<Self> {
-        let options = calls.options().dapr.clone();
-        Arc::new(Self { options, calls })
+    pub(crate) fn new(context: Arc<CallContext>, lock_calls: Arc<LockCalls>) -> Arc<Self> {
+        let options = context.options().dapr.clone();
+        Arc::new(Self { options, context, lock_calls })
     }
 
     /// Resolves a token to an identity. Returns `None` if this node can already determine that the token is invalid.
@@ -69,15 +69,14 @@ impl DaprLocks {
         let tokens = &self.options.tokens;
         if let Some(DaprToken { token, app_id }) = find_token(tokens, presented) {
             let password = PasswordPrincipal::from_dapr(app_id.as_deref(), token, &self.options);
-            let principal = self.calls.passwords().principal(password.hash, time.deadline()).await;
+            let principal = self.context.passwords().principal(password.hash, time.deadline()).await;
             return Some(DaprIdentity { principal, app_id: app_id.clone() });
         }
-        let principal =
-            if presented.is_empty() { None } else { principal_for_token(presented, &self.calls.node().state()) };
+        let principal = if presented.is_empty() { None } else { principal_for_token(presented, &self.context.state()) };
         let is_accepted = match &principal {
             // No Dapr tokens are configured. Any other token is verified later, by the command or the read.
             _ if tokens.is_empty() => true,
-            Some(principal) => self.calls.principal_exists(principal, time).await,
+            Some(principal) => self.context.principal_exists(principal, time).await,
             None => false,
         };
         is_accepted.then_some(DaprIdentity { principal, app_id: None })
@@ -107,7 +106,7 @@ impl DaprLocks {
         };
         let to_dapr_error = |error| DaprError::TryLockFailed(LockFailure::Call(error));
         let (response, cancel_guard) =
-            self.calls.acquire(message, time, client.identity).await.map_err(to_dapr_error)?.into_parts();
+            self.lock_calls.acquire(message, time, client.identity).await.map_err(to_dapr_error)?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(_)) => Ok(TryLockOutcome { success: true, cancel_guard }),
             Some(AcquireResult::Busy(_)) => Ok(TryLockOutcome { success: false, cancel_guard }),
@@ -135,7 +134,8 @@ impl DaprLocks {
             let problem = format!("is {length} bytes long, but the limit is {max}");
             return Err(DaprError::UnlockFailed(LockFailure::InvalidField { field: "lock_owner", problem }));
         }
-        let unlocked = self.calls.unlock_by_owner(&store.namespace, &name, &lock_owner, time, client.identity).await;
+        let unlocked =
+            self.lock_calls.unlock_by_owner(&store.namespace, &name, &lock_owner, time, client.identity).await;
         unlocked.map_err(|error| DaprError::UnlockFailed(LockFailure::Call(error)))
     }
 
@@ -151,10 +151,10 @@ impl DaprLocks {
     ) -> Result<Option<String>, LockFailure> {
         if store.is_app_id_assumed && client.validated_header_app_id()?.is_none() {
             // The first entry decides, so a node that has applied it agrees with all others.
-            if self.calls.node().state().cluster().is_none() {
-                self.calls.read_barrier(time).await.map_err(LockFailure::Call)?;
+            if self.context.state().cluster().is_none() {
+                self.context.read_barrier(time).await.map_err(LockFailure::Call)?;
             }
-            let state = self.calls.node().state();
+            let state = self.context.state();
             if state.cluster().is_none() {
                 return Err(LockFailure::Call(Rejection::NotBootstrapped.into()));
             }
@@ -173,14 +173,14 @@ impl DaprLocks {
             version: COMPONENT_VERSION.into(),
             capabilities: Vec::new(),
         };
-        let is_required = self.calls.node().state().is_dapr_app_id_required();
+        let is_required = self.context.state().is_dapr_app_id_required();
         let store = self.options.stores.first().filter(|store| !(store.is_app_id_assumed && is_required));
         let store_app_id = store.and_then(|store| client.app_id(store).ok().flatten());
         let app_id = store_app_id.or_else(|| client.validated_header_app_id().ok().flatten());
         dapr::GetMetadataResponse {
             id: app_id.unwrap_or_else(|| "leasehold".into()),
             registered_components: self.options.stores.iter().map(component).collect(),
-            extended_metadata: HashMap::from([("leaseholdNodeId".into(), self.calls.node().id().to_string())]),
+            extended_metadata: HashMap::from([("leaseholdNodeId".into(), self.context.node().id().to_string())]),
             runtime_version: env!("CARGO_PKG_VERSION").into(),
         }
     }
@@ -209,7 +209,7 @@ impl DaprLocks {
         if let Some(peer) = client.identity.address {
             text += &format!(" {peer}");
         }
-        let max = self.calls.limits(&store.namespace).metadata_bytes_max as usize;
+        let max = self.context.limits(&store.namespace).metadata_bytes_max as usize;
         while text.len() > max {
             text.pop();
         }

@@ -15,53 +15,57 @@ use crate::metrics::Api;
 impl ClusterService for GrpcHandler {
     async fn status(&self, request: Request<v1::StatusRequest>) -> Result<Response<v1::StatusResponse>, Status> {
         let client = authenticate(Api::Grpc, &request, &self.calls);
-        if self.calls.authorize_status(&client).is_err() {
-            return Ok(Response::new(self.calls.public_status(request.into_inner().known_addresses)));
+        if self.calls.admin.authorize_status(&client).is_err() {
+            return Ok(Response::new(self.calls.admin.public_status(request.into_inner().known_addresses)));
         }
         let permit = call_limits::try_acquire_status_wait_permit(&request).filter(|_| request.get_ref().wait_ms > 0);
         if permit.is_some() {
-            let changed = self.calls.wait_for_address_change(request.get_ref());
+            let changed = self.calls.admin.wait_for_address_change(request.get_ref());
             let _stopped = self.stop.run_until_cancelled(changed).await;
         }
         let status = if request.get_ref().with_redis_rejections {
-            self.calls.status_with_redis_rejections(&client).await
+            self.calls.admin.status_with_api_reports(&client).await
         } else {
-            self.calls.cluster_status().await
+            self.calls.admin.cluster_status().await
         };
         Ok(Response::new(v1::StatusResponse { waits: permit.is_some(), ..status }))
     }
 
     async fn init(&self, request: Request<Streaming<v1::InitRequest>>) -> Result<Response<v1::InitResponse>, Status> {
-        let time = CallTiming::from_metadata(request.metadata(), self.calls.options());
+        let time = CallTiming::from_metadata(request.metadata(), self.calls.context.options());
         let client = authenticate(Api::Grpc, &request, &self.calls);
-        let result = self.calls.init(request.into_inner(), time, client).await;
+        let result = self.calls.admin.init(request.into_inner(), time, client).await;
         result.map(Response::new).map_err(|error| status::to_status(&error))
     }
 
     admin_handlers! {
-        raise_level(v1::RaiseLevelRequest) -> v1::RaiseLevelResponse = raise_level;
-        transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse = transfer_leader;
-        get_limits(v1::GetLimitsRequest) -> v1::GetLimitsResponse = get_limits, audit_denial_as "get_limits";
-        set_limits(v1::SetLimitsRequest) -> v1::SetLimitsResponse = set_limits;
-        remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse = remove_node;
-        shorten_grace_period(v1::ShortenGracePeriodRequest) -> v1::ShortenGracePeriodResponse = shorten_grace_period;
-        list_settings(v1::ListSettingsRequest) -> v1::ListSettingsResponse = list_settings, audit_denial_as "list_settings";
-        change_setting(v1::ChangeSettingRequest) -> v1::ChangeSettingResponse = change_setting;
-        list_redis_moves(v1::ListRedisMovesRequest) -> v1::ListRedisMovesResponse = list_redis_moves, audit_denial_as "list_redis_moves";
-        set_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = set_redis_move;
-        finish_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = finish_redis_move;
-        list_tracked(v1::ListTrackedRequest) -> v1::ListTrackedResponse = list_tracked, audit_denial_as "list_tracked";
-        list_metrics_labels(v1::ListMetricsLabelsRequest) -> v1::ListMetricsLabelsResponse = list_metrics_labels,
+        raise_level(v1::RaiseLevelRequest) -> v1::RaiseLevelResponse = admin.raise_level;
+        transfer_leader(v1::TransferLeaderRequest) -> v1::TransferLeaderResponse = admin.transfer_leader;
+        get_limits(v1::GetLimitsRequest) -> v1::GetLimitsResponse = admin.get_limits, audit_denial_as "get_limits";
+        set_limits(v1::SetLimitsRequest) -> v1::SetLimitsResponse = admin.set_limits;
+        remove_node(v1::RemoveNodeRequest) -> v1::RemoveNodeResponse = admin.remove_node;
+        shorten_grace_period(v1::ShortenGracePeriodRequest) -> v1::ShortenGracePeriodResponse = admin.shorten_grace_period;
+        list_settings(v1::ListSettingsRequest) -> v1::ListSettingsResponse = admin.list_settings,
+            audit_denial_as "list_settings";
+        change_setting(v1::ChangeSettingRequest) -> v1::ChangeSettingResponse = admin.change_setting;
+        list_redis_moves(v1::ListRedisMovesRequest) -> v1::ListRedisMovesResponse = admin.list_redis_moves,
+            audit_denial_as "list_redis_moves";
+        set_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = admin.set_redis_move;
+        finish_redis_move(v1::SetRedisMoveRequest) -> v1::SetRedisMoveResponse = admin.finish_redis_move;
+        list_tracked(v1::ListTrackedRequest) -> v1::ListTrackedResponse = statistics.list_tracked,
+            audit_denial_as "list_tracked";
+        list_metrics_labels(v1::ListMetricsLabelsRequest) -> v1::ListMetricsLabelsResponse = statistics.list_metrics_labels,
             audit_denial_as "list_metrics_labels";
-        top(v1::TopRequest) -> v1::TopResponse = top, audit_denial_as "top";
-        trends(v1::TrendsRequest) -> v1::TrendsResponse = trends, audit_denial_as "trends";
-        latency(v1::LatencyRequest) -> v1::LatencyResponse = latency, audit_denial_as "latency";
+        top(v1::TopRequest) -> v1::TopResponse = statistics.top, audit_denial_as "top";
+        trends(v1::TrendsRequest) -> v1::TrendsResponse = statistics.trends, audit_denial_as "trends";
+        latency(v1::LatencyRequest) -> v1::LatencyResponse = statistics.latency, audit_denial_as "latency";
     }
 
     async fn backup(&self, request: Request<v1::BackupRequest>) -> Result<Response<v1::BackupResponse>, Status> {
-        let time = CallTiming::from_metadata(request.metadata(), self.calls.options());
+        let time = CallTiming::from_metadata(request.metadata(), self.calls.context.options());
         let client = authenticate(Api::Grpc, &request, &self.calls);
-        let result = self.calls.backup(time, client).await.inspect_err(|error| client.audit_if_denied(error, "backup"));
+        let result =
+            self.calls.admin.backup(time, client).await.inspect_err(|error| client.audit_if_denied(error, "backup"));
         result.map(Response::new).map_err(|error| status::to_status(&error))
     }
 }

@@ -25,10 +25,10 @@ impl HoldService for GrpcHandler {
             }
             Err(error) => return finish_call(call, &client, Err(error)),
         };
-        finish_call(call, &client, self.calls.hold(message, time, client).await)
+        finish_call(call, &client, self.calls.locks.hold(message, time, client).await)
     }
 
     instrumented_handlers! {
-        end_hold(v1::EndHoldRequest) -> v1::EndHoldResponse;
+        locks.end_hold(v1::EndHoldRequest) -> v1::EndHoldResponse;
     }
 }

@@ -23,7 +23,8 @@ impl LockService for GrpcHandler {
     async fn connect(&self, request: Request<Streaming<v1::ConnectRequest>>) -> Result<Response<Self::ConnectStream>> {
         let permit = call_limits::acquire_stream_permit(&request).map_err(|error| status::to_status(&error))?;
         let client = authenticate(Api::Connect, &request, &self.calls);
-        let share = self.calls.quotas.stream_shares.try_acquire(self.calls.quota_class(client.principal));
+        let share =
+            self.calls.context.quotas().stream_shares.try_acquire(self.calls.context.quota_class(client.principal));
         let share = share.map_err(|error| status::to_status(&error))?;
         let (calls, slot) = (Arc::clone(&self.calls), call_limits::connection_slot(&request));
         // The `request_throttle` middleware counted the whole stream as one request, so the operations of an
@@ -31,9 +32,10 @@ impl LockService for GrpcHandler {
         let requests = Box::pin(request.into_inner().then(move |message| {
             let _held = &share;
             let operations = message.as_ref().map_or(0, |message| message.operations.len().max(1));
-            let quota_class = calls.quota_class(client.principal);
-            let reservation =
-                slot.as_ref().and_then(|slot| request_throttle::admit_requests(&calls, slot, quota_class, operations));
+            let quota_class = calls.context.quota_class(client.principal);
+            let reservation = slot
+                .as_ref()
+                .and_then(|slot| request_throttle::admit_requests(&calls.context, slot, quota_class, operations));
             async move {
                 if let Some(reservation) = reservation {
                     reservation.wait().await;
@@ -44,7 +46,7 @@ impl LockService for GrpcHandler {
         let responses = connect::serve_stream(Arc::clone(&self.calls), requests, client, permit, self.stop.clone());
         let mut response = Response::new(responses);
         // Lets a client detect that it has connected to a foreign cluster.
-        if let Some(cluster) = self.calls.node().state().cluster().and_then(|id| id.to_string().parse().ok()) {
+        if let Some(cluster) = self.calls.context.state().cluster().and_then(|id| id.to_string().parse().ok()) {
             response.metadata_mut().insert(CLUSTER_HEADER, cluster);
         }
         Ok(response)
@@ -60,7 +62,7 @@ impl LockService for GrpcHandler {
             Ok(permit) => permit,
             Err(error) => return finish_call(call, &client, Err(error)),
         };
-        match self.calls.acquire(message, time, client).await {
+        match self.calls.locks.acquire(message, time, client).await {
             Ok(acquired) => {
                 call.finish_with_label(acquired.result_label());
                 Ok(Response::new(acquired.into_response()))
@@ -70,19 +72,19 @@ impl LockService for GrpcHandler {
     }
 
     instrumented_handlers! {
-        cancel_acquire(v1::CancelAcquireRequest) -> v1::CancelAcquireResponse;
-        release(v1::ReleaseRequest) -> v1::ReleaseResponse;
-        renew(v1::RenewRequest) -> v1::RenewResponse;
-        close_lease(v1::CloseLeaseRequest) -> v1::CloseLeaseResponse;
-        get(v1::GetRequest) -> v1::GetResponse;
-        history(v1::HistoryRequest) -> v1::HistoryResponse;
-        list(v1::ListRequest) -> v1::ListResponse;
-        open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
-        set_value(v1::SetValueRequest) -> v1::SetValueResponse;
-        force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse;
-        check_token(v1::CheckTokenRequest) -> v1::CheckTokenResponse;
-        get_session(v1::GetSessionRequest) -> v1::GetSessionResponse;
-        list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse;
+        locks.cancel_acquire(v1::CancelAcquireRequest) -> v1::CancelAcquireResponse;
+        locks.release(v1::ReleaseRequest) -> v1::ReleaseResponse;
+        locks.renew(v1::RenewRequest) -> v1::RenewResponse;
+        locks.close_lease(v1::CloseLeaseRequest) -> v1::CloseLeaseResponse;
+        reads.get(v1::GetRequest) -> v1::GetResponse;
+        reads.history(v1::HistoryRequest) -> v1::HistoryResponse;
+        reads.list(v1::ListRequest) -> v1::ListResponse;
+        locks.open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
+        locks.set_value(v1::SetValueRequest) -> v1::SetValueResponse;
+        locks.force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse;
+        reads.check_token(v1::CheckTokenRequest) -> v1::CheckTokenResponse;
+        reads.get_session(v1::GetSessionRequest) -> v1::GetSessionResponse;
+        reads.list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse;
     }
 
     async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>> {
@@ -92,7 +94,7 @@ impl LockService for GrpcHandler {
             Ok(permit) => permit,
             Err(error) => return finish_call(call, &client, Err(error)),
         };
-        let watcher = finish_call(call, &client, self.calls.watch(message, time, client).await)?.into_inner();
+        let watcher = finish_call(call, &client, self.calls.reads.watch(message, time, client).await)?.into_inner();
         // The watch advances only as fast as the client reads, and ends at its first error.
         let messages = futures_util::stream::unfold(Some((watcher, permit)), |state| async {
             let (mut watcher, permit) = state?;

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
 
 use crate::accept::call_limits::REQUEST_BYTES_MAX;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 
 /// Maximum size of a stream message that is still decoded, so that its operations can be rejected individually. A
 /// larger message ends the stream.
@@ -28,12 +28,12 @@ const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// Implements all gRPC services.
 struct GrpcHandler {
-    calls: Arc<CallHandler>,
+    calls: Arc<Calls>,
     stop: CancellationToken,
 }
 
 /// Builds the gRPC services. Streams and long-polling status calls end when `stop` is canceled.
-pub(crate) fn routes(calls: Arc<CallHandler>, stop: CancellationToken) -> Routes {
+pub(crate) fn routes(calls: Arc<Calls>, stop: CancellationToken) -> Routes {
     let handler = Arc::new(GrpcHandler { calls, stop });
     let locks = LockServiceServer::from_arc(Arc::clone(&handler)).max_encoding_message_size(RESPONSE_BYTES_MAX);
     Routes::new(locks.max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX))

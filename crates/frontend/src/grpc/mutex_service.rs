@@ -24,7 +24,7 @@ impl MutexService for GrpcHandler {
             begin_call(&self.calls, if may_wait { "lock_wait" } else { "try_lock" }, request);
         let options = LockOptions { arrived_at: time.started_at(), wait_end: deadline, deadline, is_retry };
         let locked = match permit {
-            Ok(_held_during_call) => self.calls.lock_mutex(message, options, client).await,
+            Ok(_held_during_call) => self.calls.locks.lock_mutex(message, options, client).await,
             Err(error) => Err(error),
         };
         finish_call(call, &client, locked)
@@ -32,11 +32,11 @@ impl MutexService for GrpcHandler {
 
     async fn renew(&self, request: Request<v1::MutexRenewRequest>) -> Result<Response<v1::MutexRenewResponse>> {
         let (call, time, client, message) = begin_call(&self.calls, "renew", request);
-        finish_call(call, &client, self.calls.renew_mutex(message, time, client).await)
+        finish_call(call, &client, self.calls.locks.renew_mutex(message, time, client).await)
     }
 
     async fn unlock(&self, request: Request<v1::MutexUnlockRequest>) -> Result<Response<v1::MutexUnlockResponse>> {
         let (call, time, client, message) = begin_call(&self.calls, "unlock", request);
-        finish_call(call, &client, self.calls.unlock_mutex(message, time, client).await)
+        finish_call(call, &client, self.calls.locks.unlock_mutex(message, time, client).await)
     }
 }

@@ -20,7 +20,7 @@ use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
 use crate::accept::connections::Peer;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::NodeHealth;
 use crate::metrics::{limit_use, namespaces, node_metrics, tracked};
 use crate::options::FrontendOptions;
@@ -43,14 +43,14 @@ struct VersionJson {
 struct RouterState {
     health: NodeHealth,
     node: Node,
-    calls: Arc<CallHandler>,
+    calls: Arc<Calls>,
     security: Option<TlsPolicy>,
     is_plaintext_exposed: bool,
     metrics_principals: bool,
 }
 
 /// Builds the routes `/livez`, `/readyz`, `/version` and `/metrics`.
-pub(crate) fn router(health: NodeHealth, node: Node, calls: Arc<CallHandler>, options: &FrontendOptions) -> Router {
+pub(crate) fn router(health: NodeHealth, node: Node, calls: Arc<Calls>, options: &FrontendOptions) -> Router {
     let (security, is_plaintext_exposed) = (options.security.clone(), options.is_plaintext_exposed);
     let metrics_principals = options.metrics_principals;
     Router::new()
@@ -89,7 +89,7 @@ async fn serve_metrics(
         headers.remove(AUTHORIZATION);
     }
     let client = v1::HttpClient::authenticate(peer, &headers, &state.calls).identity;
-    let names = state.calls.metrics_name_filter(client).await;
+    let names = state.calls.statistics.metrics_name_filter(client).await;
     let ready = state.health.readiness() == Readiness::Ready;
     let mut text = node_metrics::render(&state.node, ready, &names).await;
     // The histograms are bounded, but can have thousands of lines.
@@ -98,8 +98,8 @@ async fn serve_metrics(
     text += &node_metrics::render_tls_metrics(state.security.as_ref(), state.is_plaintext_exposed);
     text += &node_metrics::render_access_metrics();
     text += &namespaces::render_oldest_holders(&state.node, &names).await;
-    text += &namespaces::render_calls(&state.calls.call_totals(), state.metrics_principals, &names);
-    text += &tracked::render(&state.node, &state.calls.local_failed_tries(), &names).await;
+    text += &namespaces::render_calls(&state.calls.statistics.call_totals(), state.metrics_principals, &names);
+    text += &tracked::render(&state.node, &state.calls.statistics.local_failed_tries(), &names).await;
     ([(CONTENT_TYPE, METRICS_CONTENT_TYPE)], text)
 }
 

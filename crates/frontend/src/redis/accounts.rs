@@ -6,8 +6,7 @@ use leasehold_state_machine::{AccessEntry, Principal, REDIS_DATABASE_MAX, RedisS
 use subtle::{Choice, ConstantTimeEq};
 
 use crate::auth::{PasswordPrincipal, QuotaClass, has_token_prefix};
-use crate::calls::CallHandler;
-use crate::calls::context::CallTiming;
+use crate::calls::context::{CallContext, CallTiming};
 use crate::options::{DEFAULT_USER, PASSWORD_BYTES_MAX, RedisOptions};
 
 /// The user and namespace of a connection.
@@ -60,11 +59,11 @@ impl Account {
 
     /// Returns this account with `database` selected, or `None` unless this node's state maps the database to a
     /// namespace that the credential covers.
-    pub(super) fn with_database(&self, calls: &CallHandler, database: i32) -> Option<Self> {
+    pub(super) fn with_database(&self, call_context: &CallContext, database: i32) -> Option<Self> {
         if database == 0 {
             return Some(Self::new(&self.user, &self.default_namespace, self.credential));
         }
-        let state = calls.node().state();
+        let state = call_context.state();
         let namespace = state.redis_namespace(u32::try_from(database).ok()?)?;
         let is_covered = match self.credential {
             Credential::None => true,
@@ -75,41 +74,47 @@ impl Account {
     }
 
     /// Returns this account with each database other than 0 that it can select.
-    pub(super) fn mapped_databases(&self, calls: &CallHandler) -> impl Iterator<Item = Self> {
-        (1..=REDIS_DATABASE_MAX).filter_map(|database| self.with_database(calls, database.cast_signed()))
+    pub(super) fn mapped_databases(&self, call_context: &CallContext) -> impl Iterator<Item = Self> {
+        (1..=REDIS_DATABASE_MAX).filter_map(|database| self.with_database(call_context, database.cast_signed()))
     }
 
     /// Returns whether this node's state still maps the selected database to this account's namespace.
-    pub(super) fn has_current_mapping(&self, calls: &CallHandler) -> bool {
+    pub(super) fn has_current_mapping(&self, call_context: &CallContext) -> bool {
         self.database == 0
-            || calls.node().state().redis_namespace(self.database.unsigned_abs()) == Some(&self.namespace)
+            || call_context.state().redis_namespace(self.database.unsigned_abs()) == Some(&self.namespace)
     }
 
-    pub(super) fn quota_class(&self, calls: &CallHandler) -> QuotaClass {
+    pub(super) fn quota_class(&self, call_context: &CallContext) -> QuotaClass {
         match self.credential {
-            Credential::None => calls.quota_class(None),
-            Credential::Password(hash) if !calls.passwords().is_registered() => QuotaClass::Token(hash),
-            Credential::Password(hash) | Credential::Token(hash) => calls.quota_class(Some(Principal::Token(hash))),
+            Credential::None => call_context.quota_class(None),
+            Credential::Password(hash) if !call_context.passwords().is_registered() => QuotaClass::Token(hash),
+            Credential::Password(hash) | Credential::Token(hash) => {
+                call_context.quota_class(Some(Principal::Token(hash)))
+            }
         }
     }
 
     /// Returns the principal under which this account's commands are authorized.
-    pub(super) async fn principal(&self, calls: &CallHandler, time: CallTiming) -> Option<Principal> {
+    pub(super) async fn principal(&self, call_context: &CallContext, time: CallTiming) -> Option<Principal> {
         match self.credential {
             Credential::None => None,
-            Credential::Password(hash) => calls.passwords().principal(hash, time.deadline()).await,
+            Credential::Password(hash) => call_context.passwords().principal(hash, time.deadline()).await,
             Credential::Token(hash) => Some(Principal::Token(hash)),
         }
     }
 }
 
 /// Returns the account for an issued access token, or `None` if the token is unknown.
-pub(super) async fn find_account_by_token(calls: &CallHandler, token: &[u8], time: CallTiming) -> Option<Arc<Account>> {
+pub(super) async fn find_account_by_token(
+    call_context: &CallContext,
+    token: &[u8],
+    time: CallTiming,
+) -> Option<Arc<Account>> {
     let hash = TokenHash::from_token(token);
     let find = || {
-        let state = calls.node().state();
+        let state = call_context.state();
         let entry = state.access_entry(&hash).filter(|entry| !entry.configured)?;
-        Some(Arc::new(Account::from_token(entry, hash, &calls.options().redis.namespace)))
+        Some(Arc::new(Account::from_token(entry, hash, &call_context.options().redis.namespace)))
     };
     if let Some(found) = find() {
         return Some(found);
@@ -118,7 +123,7 @@ pub(super) async fn find_account_by_token(calls: &CallHandler, token: &[u8], tim
         return None;
     }
     // This node may not have applied the token's creation yet.
-    calls.read_barrier(time).await.ok()?;
+    call_context.read_barrier(time).await.ok()?;
     find()
 }
 

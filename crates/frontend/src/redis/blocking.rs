@@ -41,15 +41,15 @@ pub(super) async fn wait_until_free(
     key: &Bytes,
     timeout: Option<Duration>,
 ) -> Result<bool> {
-    let (calls, namespace) = (&context.server.calls, &context.account.namespace);
+    let namespace = &context.account.namespace;
     let name = keys_to_lock_names(std::slice::from_ref(key))?.remove(0);
     let request = WatchRequest { namespace: namespace.clone(), target: Some(Target::Name(name.clone())), after: None };
-    let mut watch = match calls.watch(request, context.timing, context.identity).await {
+    let mut watch = match context.server.reads.watch(request, context.timing, context.identity).await {
         Err(CallError::Stopping) => return Ok(true),
         watch => watch?,
     };
     let try_wake = || {
-        let state = calls.node().state();
+        let state = context.server.call_context.state();
         let last_loss = || state.get_lock_truncated(namespace, &name, 0)?.last_lost;
         state.holder_summary(namespace, &name) == HolderSummary::Free
             && state.waiter_count(namespace, &name) == 0

@@ -250,7 +250,7 @@ impl RedisClient {
         let mut replies = vec![self.subscriptions.handle_command(server, self.sentinel_client(), command).await];
         // Read the state only once the new channels are watched, so that no release falls between the two.
         if is_for_locks {
-            let state = server.calls.node().state();
+            let state = server.call_context.state();
             let is_free = |name: &str| state.holder_summary(&account.namespace, name) == HolderSummary::Free;
             replies.extend(Subscriptions::missed_releases(command, is_free));
         }
@@ -367,8 +367,8 @@ impl RedisClient {
             return Ok(());
         }
         let check =
-            |account: &Account| server.calls.node().state().check_open_to(self.sender(account), &account.namespace);
-        let has_open_database = || account.mapped_databases(&server.calls).any(|other| check(&other).is_ok());
+            |account: &Account| server.call_context.state().check_open_to(self.sender(account), &account.namespace);
+        let has_open_database = || account.mapped_databases(&server.call_context).any(|other| check(&other).is_ok());
         match check(account) {
             Err(closed) if account.database != 0 || !has_open_database() => Err(CallError::from(closed).into()),
             _ => Ok(()),
@@ -383,7 +383,7 @@ impl RedisClient {
         argv: &'a [Bytes],
     ) -> CommandContext<'a> {
         let timing = self.call_timing(server);
-        let identity = self.identity_for(account.principal(&server.calls, timing).await);
+        let identity = self.identity_for(account.principal(&server.call_context, timing).await);
         let identity = auth::ClientContext { redis: Some(self.sender(account)), ..identity };
         let client_name = std::str::from_utf8(&self.name).unwrap_or_default();
         CommandContext { server, timing, account, identity, argv, stream: &self.stream, peer: self.peer, client_name }
@@ -396,8 +396,8 @@ impl RedisClient {
 
     /// Returns the start time and deadline for a command that starts now.
     fn call_timing(&self, server: &RedisServer) -> CallTiming {
-        let is_failing_fast = self.is_failing_fast && server.calls.node().watch_leader().borrow().is_none();
-        CallTiming::start(is_failing_fast.then_some(FAIL_FAST_TIMEOUT), server.calls.options())
+        let is_failing_fast = self.is_failing_fast && server.call_context.node().watch_leader().borrow().is_none();
+        CallTiming::start(is_failing_fast.then_some(FAIL_FAST_TIMEOUT), server.call_context.options())
     }
 }
 

@@ -134,8 +134,9 @@ impl RedisConnection {
             }
             let leader_wait_failed = client.is_failing_fast && self.stream.peek_len()?.is_none_or(|bytes| bytes == 0);
             client.is_failing_fast &= !leader_wait_failed;
-            let has_leader = || self.server.calls.node().watch_leader().borrow().is_some();
-            let is_lagging = std::mem::take(&mut self.has_failed_command) && self.server.calls.health().is_lagging();
+            let has_leader = || self.server.call_context.node().watch_leader().borrow().is_some();
+            let is_lagging =
+                std::mem::take(&mut self.has_failed_command) && self.server.call_context.health().is_lagging();
             if self.disconnect_token.is_cancelled() || is_lagging || (leader_wait_failed && !has_leader()) {
                 // Disconnect, so that the client can reconnect to a node that can serve it.
                 break;
@@ -339,7 +340,7 @@ impl RedisConnection {
         } else if self.uncharged_bytes > read_throttle::UNTHROTTLED_BYTES {
             // Throttle by bytes too. Empty lines are not requests, so they would otherwise escape throttling.
             let requests = std::mem::take(&mut self.uncharged_bytes) / read_throttle::BYTES_PER_REQUEST;
-            let reservation = self.server.calls.reserve_unauthenticated(requests);
+            let reservation = self.server.call_context.reserve_unauthenticated(requests);
             self.stop.run_until_cancelled(reservation.wait()).await;
         }
         self.input.reserve(READ_BUFFER_BYTES);

@@ -69,7 +69,7 @@ pub(super) struct CommandContext<'a> {
 impl CommandContext<'_> {
     /// Rejects a client that lacks read access to its namespace.
     fn check_read_access(&self) -> Result<(), CallError> {
-        self.identity.check_role(&self.server.calls.node().state(), Role::Read, &self.account.namespace)
+        self.identity.check_role(&self.server.call_context.state(), Role::Read, &self.account.namespace)
     }
 
     /// Rejects a client whose namespace is closed (M131). `apply` repeats this check for a write.
@@ -84,7 +84,7 @@ impl CommandContext<'_> {
     fn authorize_evaluation(&self, lock_names: &[String], holders: &[HolderSummary]) -> Result<(), CallError> {
         let is_owned_by_client = |summary: &HolderSummary| {
             matches!(summary, HolderSummary::Exclusive(holding) if self.argv.contains(&names::owner_to_value(&holding.owner))
-                && self.server.calls.node().state().is_anonymous_lease(holding.lease))
+                && self.server.call_context.state().is_anonymous_lease(holding.lease))
         };
         self.check_read_access().or_else(|error| {
             let is_lock = |(name, holder): &(&String, &HolderSummary)| {
@@ -179,24 +179,24 @@ pub(super) async fn execute(
 /// Rejects a client that is not allowed to run any program over these keys.
 pub(super) async fn authorize(context: &CommandContext<'_>, keys: &[bytes::Bytes]) -> Result<(), CallError> {
     let names = keys_to_lock_names(keys).unwrap_or_default();
-    let calls = &context.server.calls;
+    let RedisServer { call_context, locks, .. } = context.server;
     let check =
-        || context.authorize_evaluation(&names, &calls.holder_summaries(&context.account.namespace, &names, None));
+        || context.authorize_evaluation(&names, &locks.holder_summaries(&context.account.namespace, &names, None));
     if check().is_ok() {
         return Ok(());
     }
     // This node's state may be stale.
-    calls.read_barrier(context.timing).await?;
+    call_context.read_barrier(context.timing).await?;
     check()
 }
 
 /// Reads the holders of these keys' locks. The read is linearizable.
 pub(super) async fn read_holders(context: &CommandContext<'_>, keys: &[bytes::Bytes]) -> Result<Vec<HolderSummary>> {
     let names = keys_to_lock_names(keys)?;
-    let clock = context.server.calls.read_barrier(context.timing).await?;
+    let clock = context.server.call_context.read_barrier(context.timing).await?;
     context.check_read_access()?;
-    context.check_open(&context.server.calls.node().state())?;
-    Ok(context.server.calls.holder_summaries(&context.account.namespace, &names, clock))
+    context.check_open(&context.server.call_context.state())?;
+    Ok(context.server.locks.holder_summaries(&context.account.namespace, &names, clock))
 }
 
 /// Replaces the placeholders in a reply by the tokens of the grants that the program read or acquired.

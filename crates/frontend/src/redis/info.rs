@@ -63,8 +63,8 @@ fn sentinel_sections(server: &RedisServer) -> [(&'static str, SectionFields); 2]
 /// leads to a cluster that the locks were not moved to.
 fn move_section(server: &RedisServer, account: &Account) -> Option<(&'static str, SectionFields)> {
     // A leader election does not count, so that it does not make the proxy close all connections.
-    let is_ready = server.calls.ping().is_ok();
-    let state = server.calls.node().state();
+    let is_ready = server.call_context.ping().is_ok();
+    let state = server.call_context.state();
     let record = state.redis_move_for(&account.namespace, account.user_hash)?;
     let owner = match record.owner {
         OwningSide::Unknown => "unknown",
@@ -83,7 +83,7 @@ fn data_sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {
         ("redis_mode", PortKind::Data.mode().into()),
         ("server_name", "leasehold".into()),
         ("leasehold_version", env!("CARGO_PKG_VERSION").into()),
-        ("node_id", server.calls.node().id().to_string()),
+        ("node_id", server.call_context.node().id().to_string()),
         ("process_id", std::process::id().to_string()),
         ("tcp_port", server.port.to_string()),
     ];

@@ -52,4 +52,4 @@ mod transport;
 
 pub(crate) use self::connectivity::ClusterConnectivity;
 pub use self::listeners::{RedisListener, RedisListeners};
-pub(crate) use self::server::serve;
+pub(crate) use self::server::{RedisParts, serve};

@@ -32,8 +32,12 @@ use super::sentinel::SentinelMonitor;
 use super::stream::ClientStream;
 use super::transport::Transport;
 use crate::accept::slots::{ConnectionSlot, ConnectionSlots};
-use crate::calls::CallHandler;
-use crate::calls::context::CallTiming;
+use crate::calls::context::{CallContext, CallTiming};
+use crate::calls::locks::LockCalls;
+use crate::calls::reads::ReadCalls;
+use crate::calls::redis_assignments::Assignments;
+use crate::calls::redis_rejections::RejectedCommands;
+use crate::calls::statistics::Statistics;
 use crate::error::CallError;
 use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 use crate::options::RedisOptions;
@@ -61,9 +65,23 @@ const PIPELINED_COMMANDS_MAX: usize = 8_192;
 /// Rate limit for scripts that use over 1 % of their budget, plus 0.1 % per key. No lock library sends such scripts.
 const EXPENSIVE_SCRIPTS_PER_SECOND: u32 = 20;
 
+/// What the Redis port shares with the rest of the frontend.
+pub(crate) struct RedisParts {
+    pub(crate) call_context: Arc<CallContext>,
+    pub(crate) locks: Arc<LockCalls>,
+    pub(crate) reads: Arc<ReadCalls>,
+    pub(crate) statistics: Arc<Statistics>,
+    pub(crate) rejections: Arc<RejectedCommands>,
+    pub(crate) assignments: Arc<Assignments>,
+}
+
 /// State shared by all Redis connections of a node.
 pub(super) struct RedisServer {
-    pub(super) calls: Arc<CallHandler>,
+    pub(super) call_context: Arc<CallContext>,
+    pub(super) locks: Arc<LockCalls>,
+    pub(super) reads: Arc<ReadCalls>,
+    pub(super) statistics: Arc<Statistics>,
+    pub(super) rejections: Arc<RejectedCommands>,
     pub(super) port: u16,
     /// 0 if there is no dedicated Sentinel port.
     pub(super) sentinel_port: u16,
@@ -89,17 +107,26 @@ pub(super) struct ServerStats {
 }
 
 impl RedisServer {
-    fn new(calls: Arc<CallHandler>, listeners: &RedisListeners) -> Arc<Self> {
-        let options = &calls.options().redis;
+    fn new(parts: RedisParts, listeners: &RedisListeners) -> Arc<Self> {
+        let RedisParts { call_context, locks, reads, statistics, rejections, assignments } = parts;
+        let options = &call_context.options().redis;
         let port = |address: std::io::Result<SocketAddr>| address.map_or(0, |address| address.port());
         Arc::new(Self {
             port: port(listeners.data.local_addr()),
             sentinel_port: listeners.sentinel.as_ref().map_or(0, |listener| port(listener.local_addr())),
-            sentinel: SentinelMonitor::new(Arc::clone(&calls), listeners.advertised_addresses(options)),
+            sentinel: SentinelMonitor::new(
+                Arc::clone(&call_context),
+                assignments,
+                listeners.advertised_addresses(options),
+            ),
             drain: Drain::default(),
             accounts: Accounts::new(options),
             scripts: ScriptCache::new(options.scripts_max, options.scripts_bytes_max),
-            calls,
+            call_context,
+            locks,
+            reads,
+            statistics,
+            rejections,
             stats: ServerStats::default(),
             release_signals: ReleaseSignals::default(),
             pause_detector: Arc::new(PauseDetector::new()),
@@ -110,7 +137,7 @@ impl RedisServer {
     }
 
     pub(super) fn options(&self) -> &RedisOptions {
-        &self.calls.options().redis
+        &self.call_context.options().redis
     }
 
     /// Returns a permit to run a command concurrently with an earlier one on its connection, or `None` if the node-wide
@@ -158,18 +185,18 @@ impl Drop for TrackedConnection {
 /// that it has received, and this function returns once all have closed. Canceling `abort` closes them immediately.
 pub(crate) async fn serve(
     mut listeners: RedisListeners,
-    calls: Arc<CallHandler>,
+    parts: RedisParts,
     connectivity: Arc<ClusterConnectivity>,
     shutdown: &CancellationToken,
     stop: &CancellationToken,
     abort: &CancellationToken,
 ) {
-    let server = RedisServer::new(calls, &listeners);
+    let server = RedisServer::new(parts, &listeners);
     let (sentinel_server, stopped) = (Arc::clone(&server), stop.clone());
     runtime::spawn(async move { stopped.run_until_cancelled(sentinel_server.sentinel.run()).await });
     let max = server.options().connections_max;
     let (slots, open_connections) = (ConnectionSlots::new(max), watch::Sender::new(()));
-    let security = server.calls.options().security.clone();
+    let security = server.call_context.options().security.clone();
     let tls_port = security.map(|security| security.port(Protocol::Redis, Api::Redis.name()));
     let mut redirected = pin!(async {
         shutdown.cancelled().await;
@@ -193,7 +220,7 @@ pub(crate) async fn serve(
                 continue;
             }
         };
-        let gate = server.calls.options().client_gate.clone();
+        let gate = server.call_context.options().client_gate.clone();
         if !gate.is_open() {
             // Not even a rejection may reach this client.
             runtime::spawn(async move {
@@ -278,7 +305,7 @@ fn reject(stream: Transport, error: &str, tls_port: Option<TlsPort>, slot: Arc<C
 }
 
 async fn wait_until_drained(server: &RedisServer) {
-    let node = server.calls.node();
+    let node = server.call_context.node();
     let mut drained = pin!(async {
         server.drain.wait_for_clients().await;
         // This node may have been elected again in the meantime.

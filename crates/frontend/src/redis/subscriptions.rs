@@ -78,7 +78,7 @@ impl Subscriptions {
     ) -> Result<()> {
         if self.release_watch.is_none() {
             let request = WatchRequest { namespace: namespace.to_owned(), ..Default::default() };
-            self.release_watch = Some(server.calls.watch(request, time, client).await?);
+            self.release_watch = Some(server.reads.watch(request, time, client).await?);
             self.update_watch_target();
         }
         Ok(())

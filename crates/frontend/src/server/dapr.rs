@@ -33,18 +33,19 @@ pub(super) fn serve(
                 .add_service(grpc::health_service(health_reporter))
                 .add_service(grpc::reflection_builder().build_v1()?)
                 .add_service(grpc::reflection_builder().build_v1alpha()?);
-            let router = grpc::build_server(services, &locks.calls);
+            let router = grpc::build_server(services, &locks.context);
             let incoming = connections(Api::DaprGrpc, grpc.into()).into_stream();
             let grpc = router.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
             servers.push(async { Ok(grpc.await?) }.boxed());
         }
         if let Some(http) = http {
             let router = routes(Arc::clone(locks), health.clone(), app_id);
-            let options = locks.calls.options();
+            let options = locks.context.options();
             let router = with_origin_check(with_tls_check(options.security.as_ref(), router), options);
             let connections = connections(Api::DaprHttp, http.into());
-            servers
-                .push(super::http::serve(connections, router, Arc::clone(&locks.calls), stop.clone()).map(Ok).boxed());
+            servers.push(
+                super::http::serve(connections, router, Arc::clone(&locks.context), stop.clone()).map(Ok).boxed(),
+            );
         }
     }
     Ok(async { try_join_all(servers).await.map(|_| ()) })

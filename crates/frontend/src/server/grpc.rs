@@ -17,8 +17,8 @@ use super::grpc_health::HealthHandler;
 use super::{FrontendError, overflow};
 use crate::accept::silence::PING_INTERVAL;
 use crate::accept::{call_limits, call_timeout, gzip, request_throttle};
-use crate::calls::CallHandler;
-use crate::calls::context::NodeHealth;
+use crate::calls::Calls;
+use crate::calls::context::{CallContext, NodeHealth};
 use crate::grpc;
 
 /// HTTP/2 flow-control window of one call.
@@ -48,7 +48,7 @@ const HEALTH_SERVICES: [&str; 7] = [
 
 /// Returns the services of the client port, except for the Dapr service, which the caller adds.
 pub(super) fn client_port_routes(
-    calls: Arc<CallHandler>,
+    calls: Arc<Calls>,
     health: &HealthReporter,
     stop: CancellationToken,
 ) -> Result<Routes, FrontendError> {
@@ -59,10 +59,10 @@ pub(super) fn client_port_routes(
         .add_service(reflection().build_v1alpha()?))
 }
 
-pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
+pub(super) fn build_server(routes: Routes, context: &Arc<CallContext>) -> Router {
     let routes = gzip::with_decompression(routes.into_axum_router());
-    let routes = request_throttle::with_throttling(routes, calls);
-    let routes = call_timeout::with_timeout(routes, calls.options().call_max + CALL_TIMEOUT_MARGIN);
+    let routes = request_throttle::with_throttling(routes, context);
+    let routes = call_timeout::with_timeout(routes, context.options().call_max + CALL_TIMEOUT_MARGIN);
     let routes = overflow::with_grpc_rejections(routes);
     Server::builder()
         .max_concurrent_streams(call_limits::CALLS_MAX)
@@ -72,7 +72,7 @@ pub(super) fn build_server(routes: Routes, calls: &Arc<CallHandler>) -> Router {
         .http2_max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))
         .http2_max_header_list_size(HEADER_BYTES_MAX)
         .http2_keepalive_interval(Some(PING_INTERVAL))
-        .http2_keepalive_timeout(Some(calls.options().idle_timeout))
+        .http2_keepalive_timeout(Some(context.options().idle_timeout))
         .add_routes(routes.into())
 }
 

@@ -28,10 +28,12 @@ use tracing::{info, warn};
 use self::contact::{Contact, election_duration, monitor_lag, monitor_leader};
 pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
 use crate::accept::connections::Acceptor;
-use crate::calls::context::HealthMonitor;
+use crate::calls::context::{CallContext, HealthMonitor, PeerQueryHandler};
 use crate::calls::dapr_app_ids::AppIdMonitor;
 use crate::calls::locks::{HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
-use crate::calls::{CallHandler, EventConsumers};
+use crate::calls::redis_assignments::Assignments;
+use crate::calls::redis_rejections::RejectedCommands;
+use crate::calls::{Calls, EventConsumers};
 use crate::http::{console, v1};
 use crate::metrics::{self, Api};
 use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
@@ -46,6 +48,7 @@ use crate::watch::EventBus;
 pub struct Frontend {
     options: Arc<FrontendOptions>,
     consumers: EventConsumers,
+    app_ids: Arc<AppIdMonitor>,
 }
 
 /// The bound ports that a frontend serves.
@@ -84,6 +87,7 @@ type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
 #[derive(Debug)]
 struct FrontendObserver {
     consumers: EventConsumers,
+    app_ids: Arc<AppIdMonitor>,
     security: Option<TlsPolicy>,
 }
 
@@ -109,7 +113,7 @@ impl ApplyObserver for FrontendObserver {
     fn on_applied(&self, events: Vec<Event>, state: &StateMachine) {
         self.enforce_peer_tls(state);
         crate::grant_log::log_applied(&events);
-        self.consumers.app_ids.on_applied(&events, state);
+        self.app_ids.on_applied(&events, state);
         self.consumers.waits.on_applied(&events);
         self.consumers.hold_subscribers.on_applied(&events);
         self.consumers.event_bus.on_applied(events, state);
@@ -159,14 +163,19 @@ impl Frontend {
         let app_ids = Arc::new(AppIdMonitor::new(&options.dapr));
         Ok(Self {
             options: Arc::new(options),
-            consumers: EventConsumers { waits, hold_subscribers, event_bus, app_ids },
+            consumers: EventConsumers { waits, hold_subscribers, event_bus },
+            app_ids,
         })
     }
 
     /// Returns the observer to start the node with. It forwards applied events to this frontend's waits and watches.
     #[must_use]
     pub fn observer(&self) -> Arc<dyn ApplyObserver> {
-        Arc::new(FrontendObserver { consumers: self.consumers.clone(), security: self.options.security.clone() })
+        Arc::new(FrontendObserver {
+            consumers: self.consumers.clone(),
+            app_ids: Arc::clone(&self.app_ids),
+            security: self.options.security.clone(),
+        })
     }
 
     /// Serves clients until `shutdown` is canceled and the Redis clients have moved to other nodes. Then responds to
@@ -182,8 +191,8 @@ impl Frontend {
     }
 
     async fn serve(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
-        let Self { options, consumers } = self;
-        let EventConsumers { waits, hold_subscribers, event_bus, .. } = consumers.clone();
+        let Self { options, consumers, app_ids } = self;
+        let EventConsumers { waits, hold_subscribers, event_bus } = consumers.clone();
         // The guards also stop everything when one of the servers fails.
         let shutdown = shutdown.child_token();
         let _shutdown_guard = shutdown.clone().drop_guard();
@@ -199,9 +208,15 @@ impl Frontend {
 
         let monitor = HealthMonitor::new();
         let health = monitor.health();
-        let calls = CallHandler::start(node.clone(), Arc::clone(&options), health.clone(), consumers, &background);
+        let context = CallContext::start(node.clone(), Arc::clone(&options), health.clone(), background.clone());
+        let rejections = Arc::<RejectedCommands>::default();
+        let assignments = Arc::<Assignments>::default();
+        let calls = Calls::start(Arc::clone(&context), consumers, vec![rejections.clone(), app_ids], &background);
+        let query_handlers: [Arc<dyn PeerQueryHandler>; _] =
+            [calls.statistics.clone(), calls.admin.clone(), rejections.clone(), assignments.clone()];
+        context.serve_peer_queries(&query_handlers);
         let health_reporter = HealthReporter::new();
-        let dapr_locks = crate::dapr::DaprLocks::new(Arc::clone(&calls));
+        let dapr_locks = crate::dapr::DaprLocks::new(Arc::clone(&context), Arc::clone(&calls.locks));
         let grpc_routes = grpc::client_port_routes(Arc::clone(&calls), &health_reporter, stop.clone())?
             .add_service(crate::dapr::grpc_service(Arc::clone(&dapr_locks), None));
 
@@ -224,16 +239,24 @@ impl Frontend {
         let redis_closed = abort.child_token();
         runtime::spawn(monitor.run(node, shutdown.clone(), redis_closed.clone()));
 
-        let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&calls), abort.clone());
-        let grpc_server = grpc::build_server(grpc_routes, &calls);
+        let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&context), abort.clone());
+        let grpc_server = grpc::build_server(grpc_routes, &context);
         let incoming = connections(Api::Grpc, listeners.grpc).into_stream();
         let grpc = grpc_server.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
-        let http = http::serve(connections(Api::Http, listeners.http), http_router, Arc::clone(&calls), stop.clone());
+        let http = http::serve(connections(Api::Http, listeners.http), http_router, Arc::clone(&context), stop.clone());
         let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, &health_reporter, connections, &stop)?;
 
         let redis = async {
             if let Some(listeners) = listeners.redis {
-                redis::serve(listeners, Arc::clone(&calls), cluster_contact, &shutdown, &stop, &abort).await;
+                let parts = redis::RedisParts {
+                    call_context: Arc::clone(&context),
+                    locks: Arc::clone(&calls.locks),
+                    reads: Arc::clone(&calls.reads),
+                    statistics: Arc::clone(&calls.statistics),
+                    rejections,
+                    assignments,
+                };
+                redis::serve(listeners, parts, cluster_contact, &shutdown, &stop, &abort).await;
             }
             redis_closed.cancel();
             Ok(())
@@ -262,29 +285,30 @@ impl Frontend {
 
 /// Makes clients fail over from a node that no longer follows its cluster. Calls that can resume on another node end
 /// first. Those that would lose their queue position or their connection get `no_leader_timeout`.
-async fn monitor_contact(calls: Arc<CallHandler>, redis: Arc<redis::ClusterConnectivity>) {
-    let (node, no_leader_timeout) = (calls.node(), calls.options().no_leader_timeout);
+async fn monitor_contact(calls: Arc<Calls>, redis: Arc<redis::ClusterConnectivity>) {
+    let node = calls.context.node();
+    let no_leader_timeout = calls.context.options().no_leader_timeout;
     let election = || election_duration(node.election_timeout()).min(no_leader_timeout);
     let end_resumable = |contact| match contact {
         Contact::Lost => {
-            calls.end_resumable_waits();
-            calls.end_watches();
+            calls.locks.end_resumable_waits();
+            calls.reads.end_watches();
         }
         // Only a watch can start without a leader. A new wait fails with an error that names the unreachable nodes.
-        Contact::StillLost => calls.end_watches(),
+        Contact::StillLost => calls.reads.end_watches(),
         Contact::Restored => {}
     };
     let end_others = |contact| {
         redis.set_connected(contact == Contact::Restored);
         if contact != Contact::Restored {
-            calls.end_all_waits();
+            calls.locks.end_all_waits();
         }
     };
-    let fail_pings = |contact| calls.set_leaderless(contact != Contact::Restored);
+    let fail_pings = |contact| calls.context.set_leaderless(contact != Contact::Restored);
     tokio::join!(
         monitor_leader(node.watch_leader(), || node.election_timeout(), fail_pings),
         monitor_leader(node.watch_leader(), election, end_resumable),
-        monitor_lag(calls.health().clone(), end_resumable),
+        monitor_lag(calls.context.health().clone(), end_resumable),
         monitor_leader(node.watch_leader(), || no_leader_timeout, end_others),
     );
 }

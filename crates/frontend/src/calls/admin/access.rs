@@ -5,15 +5,16 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::change_access_request::Change;
 use leasehold_state_machine::{ChangeAccess, LEVEL_ACCESS_VERSIONS, Operation, Outcome, Rejection, Role, TokenHash};
 
+use super::AdminCalls;
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::calls::CallHandler;
 use crate::calls::context::CallTiming;
-use crate::calls::listing::pages::{self, Page};
+use crate::calls::listing::pages;
+use crate::calls::listing::pages::Page;
 use crate::error::{CallError, CallResult};
 use crate::{convert, metrics, validate};
 
-impl CallHandler {
+impl AdminCalls {
     /// Returns a page of the principals, including configured passwords.
     pub(crate) async fn list_access(
         &self,
@@ -21,24 +22,24 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ListAccessResponse> {
-        self.check_secret(&client)?;
+        self.context.check_secret(&client)?;
         let size = validate::page_size(message.page_size)?;
         let after = pages::decode_token(&message.page_token)?;
         self.access_barrier(time).await?;
         let names: Vec<String> = {
-            let state = self.node.state();
+            let state = self.context.state();
             state.access_entries_by_name(after.as_deref()).take(size + 1).map(|entry| entry.name.clone()).collect()
         };
         let read = |name: &str| {
-            let state = self.node.state();
+            let state = self.context.state();
             state.access_entry_by_name(name).map(|entry| convert::access_entry(entry, state.now()))
         };
         let mut page = Page::new(size);
         let last = page.fill(&names, |name| std::future::ready(Ok(read(name)))).await?.or(names.get(size));
         let (entries, next) = (page.into_items(), last.map(|last| pages::encode_token(last)));
-        let state = self.node.state();
+        let state = self.context.state();
         let anonymous = after.is_none().then(|| v1::UnnamedUse {
-            node_id: self.node.id(),
+            node_id: self.context.node().id(),
             calls: anonymous_call_counts(),
             counted_ms: u64::try_from((Clock::system().monotonic() - self.started_at).as_millis()).unwrap_or(u64::MAX),
             leases: state.anonymous_lease_count() as u64,
@@ -53,9 +54,9 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::GetAccessVersionResponse> {
-        self.check_secret(&client)?;
+        self.context.check_secret(&client)?;
         self.access_barrier(time).await?;
-        Ok(v1::GetAccessVersionResponse { version: self.node.state().access_version() })
+        Ok(v1::GetAccessVersionResponse { version: self.context.state().access_version() })
     }
 
     pub(crate) async fn change_access(
@@ -69,13 +70,13 @@ impl CallHandler {
         let change = parse_change(change)?;
         let name = principal_name_of(&change).map(str::to_owned);
         if is_dry_run {
-            self.check_secret(&client).inspect_err(|error| client.audit_if_denied(error, "change_access"))?;
+            self.context.check_secret(&client).inspect_err(|error| client.audit_if_denied(error, "change_access"))?;
             self.check_can_require_tokens(&change, time).await?;
             return Ok(v1::ChangeAccessResponse::default());
         }
-        let audit = self.begin_audit(client, AuditAction::ChangeAccess(change.clone()));
+        let audit = self.context.begin_audit(client, AuditAction::ChangeAccess(change.clone()));
         let changed = async {
-            self.check_secret(&client)?;
+            self.context.check_secret(&client)?;
             self.check_can_require_tokens(&change, time).await?;
             match self.submit_access_change(&change, message.version, time, &client).await? {
                 Outcome::AccessChanged => Ok(()),
@@ -87,7 +88,7 @@ impl CallHandler {
         let Some(name) = name else { return Ok(v1::ChangeAccessResponse::default()) };
         // The change is committed, so the call must not fail. If the barrier fails, the response may lack the entry.
         let _best_effort = self.access_barrier(time).await;
-        let state = self.node.state();
+        let state = self.context.state();
         let entry = state.access_entry_by_name(&name);
         Ok(v1::ChangeAccessResponse { entry: entry.map(|entry| convert::access_entry(entry, state.now())) })
     }
@@ -95,10 +96,10 @@ impl CallHandler {
     /// A read barrier that also passes during the grace period. Only the holders of locks are unknown then, and it is
     /// the time to replace the tokens that a restore has dropped or revived.
     pub(super) async fn access_barrier(&self, time: CallTiming) -> CallResult<()> {
-        if self.node.state().grace_period_left_ms().is_some() {
-            self.node.read_barrier(time.deadline()).await?;
+        if self.context.state().grace_period_left_ms().is_some() {
+            self.context.node().read_barrier(time.deadline()).await?;
         } else {
-            self.read_barrier(time).await?;
+            self.context.read_barrier(time).await?;
         }
         Ok(())
     }
@@ -118,7 +119,7 @@ impl CallHandler {
             // A node that has yet to apply a raised level would otherwise drop the client's version.
             self.access_barrier(time).await?;
             let operation = {
-                let (state, change) = (self.node.state(), change.clone());
+                let (state, change) = (self.context.state(), change.clone());
                 if state.level() < LEVEL_ACCESS_VERSIONS {
                     Operation::ChangeAccess(change)
                 } else {
@@ -128,7 +129,7 @@ impl CallHandler {
                     }
                 }
             };
-            match self.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
+            match self.context.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
                 Outcome::Rejected(Rejection::OutdatedAccessVersion { .. }) if client_version.is_none() => {}
                 outcome => return Ok(outcome),
             }
@@ -140,7 +141,7 @@ impl CallHandler {
         let Rejection::Invalid { field, problem } = rejection else { return rejection.into() };
         let _best_effort = self.access_barrier(time).await;
         let exists =
-            principal_name_of(change).is_some_and(|name| self.node.state().access_entry_by_name(name).is_some());
+            principal_name_of(change).is_some_and(|name| self.context.state().access_entry_by_name(name).is_some());
         match (field.as_str(), change) {
             (
                 "name",
@@ -157,7 +158,7 @@ impl CallHandler {
     async fn check_can_require_tokens(&self, change: &ChangeAccess, time: CallTiming) -> CallResult<()> {
         let ChangeAccess::RequireToken { enabled: true } = change else { return Ok(()) };
         self.access_barrier(time).await?;
-        let nodes = self.node.status().await.nodes.into_iter().filter(|node| node.encryption != "required");
+        let nodes = self.context.node().status().await.nodes.into_iter().filter(|node| node.encryption != "required");
         let nodes: Vec<String> =
             nodes.map(|node| format!("node {}{}", node.id, encryption_suffix(&node.encryption))).collect();
         if nodes.is_empty() { Ok(()) } else { Err(CallError::PlaintextPeers { nodes: nodes.join(", ") }) }

@@ -7,9 +7,9 @@ use leasehold_consensus::{Backup, InitError, RestoreOptions};
 use leasehold_proto::v1;
 use leasehold_proto::v1::init_request::Kind;
 
+use super::AdminCalls;
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::calls::CallHandler;
 use crate::calls::context::CallTiming;
 use crate::error::{CallError, CallResult};
 
@@ -21,7 +21,7 @@ const PEERS_REQUIRED: &str = "this node listens beyond loopback, but has no peer
      own: set node-id and peers on every node, with the same list, and restart them. For a single node, use \
      --node-id 1 --peers 1=HOST:PORT, with its peer address";
 
-impl CallHandler {
+impl AdminCalls {
     /// `messages` is read only after the client is authorized, so that no other client can make the node buffer a
     /// backup.
     pub(crate) async fn init(
@@ -30,21 +30,21 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::InitResponse> {
-        let audit = self.begin_audit(client, AuditAction::Init);
+        let audit = self.context.begin_audit(client, AuditAction::Init);
         let initialized = async {
-            self.check_secret_if_set(&client)?;
+            self.context.check_secret_if_set(&client)?;
             let request = tokio::time::timeout_at(time.deadline(), receive(messages)).await;
             let restore = parse(request.map_err(|_| incomplete_request("timed out"))??)?;
-            if self.options.is_exposed_without_peers && !self.node.has_cluster() {
+            if self.context.options().is_exposed_without_peers && !self.context.node().has_cluster() {
                 return Err(InitError::Rejected(PEERS_REQUIRED.to_owned()).into());
             }
             let backup = restore.as_ref().and_then(|restore| restore.backup.as_ref());
-            if backup.is_some_and(|backup| backup.access_required) && self.options.security.is_none() {
+            if backup.is_some_and(|backup| backup.access_required) && self.context.options().security.is_none() {
                 let problem = "the backup requires tokens, but this node has no TLS: restart the nodes with \
                                secret-file (generate one with `leasehold secret`)";
                 return Err(InitError::Rejected(problem.to_owned()).into());
             }
-            let outcome = self.node.init(restore, time.deadline()).await?;
+            let outcome = self.context.node().init(restore, time.deadline()).await?;
             Ok(v1::InitResponse {
                 cluster_id: outcome.cluster.to_string(),
                 changed: outcome.is_changed,

@@ -5,15 +5,15 @@ use leasehold_state_machine::{
     ChangeLimits, Limit, LimitChange, LimitChangeOutcome, Limits, NamespaceUsage, Operation, Outcome,
 };
 
+use super::AdminCalls;
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::calls::CallHandler;
 use crate::calls::context::{ALL_NAMESPACES, CallTiming};
 use crate::error::{CallError, CallResult};
 use crate::metrics::limit_use;
 use crate::{convert, validate};
 
-impl CallHandler {
+impl AdminCalls {
     /// Returns the limits of a namespace or of the whole cluster.
     pub(crate) async fn get_limits(
         &self,
@@ -23,8 +23,8 @@ impl CallHandler {
     ) -> CallResult<v1::GetLimitsResponse> {
         let namespace = validate::namespace_or_all(message.namespace)?;
         let scope = namespace.as_deref().unwrap_or(ALL_NAMESPACES);
-        self.prepare_read(message.stale, time, &client, scope).await?;
-        drop(self.authorized_state(&client, scope)?);
+        self.context.prepare_read(message.stale, time, &client, scope).await?;
+        drop(self.context.authorized_state(&client, scope)?);
         Ok(v1::GetLimitsResponse { limits: self.limits_with_usage(namespace.as_deref()).await })
     }
 
@@ -34,16 +34,16 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::SetLimitsResponse> {
-        self.check_health()?;
+        self.context.check_health()?;
         let namespace = validate::namespace_or_all(message.namespace)?;
-        let fixed_limits = self.node.state().cluster_usage();
+        let fixed_limits = self.context.state().cluster_usage();
         let changes = validate::limit_changes(&message.changes, namespace.as_deref(), &fixed_limits)?;
         let change = ChangeLimits { namespace: namespace.clone(), changes: changes.clone() };
-        let audit = self.begin_audit(client, AuditAction::SetLimits(change.clone()));
+        let audit = self.context.begin_audit(client, AuditAction::SetLimits(change.clone()));
         let changed = async {
-            self.check_may_administer(&client, namespace.as_deref().unwrap_or(ALL_NAMESPACES))?;
+            self.context.check_may_administer(&client, namespace.as_deref().unwrap_or(ALL_NAMESPACES))?;
             let operation = Operation::ChangeLimits(change);
-            match self.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
+            match self.context.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
                 Outcome::LimitsChanged(changed) if changed.len() == changes.len() => Ok(changed),
                 other => Err(CallError::from_outcome(other, "ChangeLimits")),
             }
@@ -51,7 +51,7 @@ impl CallHandler {
         let changed = audit.finish(changed.await, |_| "done")?;
         // The change is committed, so the call must not fail. If the barrier fails, the reported usage may be slightly
         // stale.
-        let _best_effort = self.read_barrier(time).await;
+        let _best_effort = self.context.read_barrier(time).await;
         let mut limits = self.limits_with_usage(namespace.as_deref()).await;
         let to_message = |(changed, change): (&LimitChangeOutcome, &LimitChange)| {
             let index = limits.iter().position(|info| info.name == changed.limit.name())?;
@@ -68,7 +68,7 @@ impl CallHandler {
     /// appended.
     async fn limits_with_usage(&self, namespace: Option<&str>) -> Vec<v1::LimitInfo> {
         let (effective, defaults, overridden, fixed_limits) = {
-            let state = self.node.state();
+            let state = self.context.state();
             let cluster = state.cluster_limits().clone();
             match namespace {
                 None => (cluster, Limits::default(), Vec::new(), state.cluster_usage().to_vec()),
@@ -80,10 +80,10 @@ impl CallHandler {
         };
         let mut limits: Vec<v1::LimitInfo> = Limit::ALL.into_iter().map(info).collect();
         let (used, used_by) = match namespace {
-            Some(name) => (self.node.state().lease_count_in(name), String::new()),
+            Some(name) => (self.context.state().lease_count_in(name), String::new()),
             None => {
                 let has_cluster_limit = |usage: &NamespaceUsage| usage.leases_max == effective.leases_max;
-                let fullest = limit_use::fullest_namespaces(&self.node, 1, has_cluster_limit).await.pop();
+                let fullest = limit_use::fullest_namespaces(self.context.node(), 1, has_cluster_limit).await.pop();
                 fullest.map_or((0, String::new()), |usage| (usage.lease_count, usage.namespace.to_string()))
             }
         };

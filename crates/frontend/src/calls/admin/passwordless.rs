@@ -4,13 +4,17 @@
 //! its old and new replicas take different locks for the same key. `leasehold access grant` checks for that.
 
 use leasehold_proto::v1;
+use prost::Message;
 
+use super::AdminCalls;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
-use crate::calls::context::{CallTiming, PASSWORDLESS};
+use crate::calls::context::{CallTiming, PeerQueryHandler};
 use crate::error::CallResult;
 
-impl CallHandler {
+/// The peer query whose response is a `ListPasswordlessResponse`.
+const QUERY: &[u8] = b"passwordless";
+
+impl AdminCalls {
     /// Queries all nodes, because the Redis port and its passwords are settings of each node.
     pub(crate) async fn list_passwordless(
         &self,
@@ -18,12 +22,12 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ListPasswordlessResponse> {
-        self.check_secret(&client)?;
+        self.context.check_secret(&client)?;
         self.access_barrier(time).await?;
-        if self.node.state().is_token_required() {
+        if self.context.state().is_token_required() {
             return Ok(v1::ListPasswordlessResponse::default());
         }
-        let (mut reports, _missing) = self.collect_reports::<v1::ListPasswordlessResponse>(PASSWORDLESS).await;
+        let (mut reports, _missing) = self.context.collect_reports::<v1::ListPasswordlessResponse>(QUERY).await;
         reports.push(self.local_passwordless());
         let mut namespaces: Vec<String> = reports.into_iter().flat_map(|report| report.namespaces).collect();
         namespaces.sort_unstable();
@@ -31,9 +35,15 @@ impl CallHandler {
         Ok(v1::ListPasswordlessResponse { namespaces })
     }
 
-    pub(in crate::calls) fn local_passwordless(&self) -> v1::ListPasswordlessResponse {
-        let redis = &self.options.redis;
-        let is_open = self.options.redis_port != 0 && redis.passwords.is_empty();
+    fn local_passwordless(&self) -> v1::ListPasswordlessResponse {
+        let redis = &self.context.options().redis;
+        let is_open = self.context.options().redis_port != 0 && redis.passwords.is_empty();
         v1::ListPasswordlessResponse { namespaces: is_open.then(|| redis.namespace.clone()).into_iter().collect() }
+    }
+}
+
+impl PeerQueryHandler for AdminCalls {
+    fn respond(&self, query: &[u8]) -> Option<Vec<u8>> {
+        (query == QUERY).then(|| self.local_passwordless().encode_to_vec())
     }
 }

@@ -7,22 +7,22 @@ use leasehold_consensus::time_to_counter;
 use leasehold_proto::v1;
 use leasehold_state_machine::{Operation, Outcome, OwningSide, RedisMove, Role, SetRedisMove};
 
+use super::AdminCalls;
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::calls::CallHandler;
 use crate::calls::context::{ALL_NAMESPACES, CallTiming};
 use crate::error::{CallError, CallResult};
 use crate::validate;
 
-impl CallHandler {
+impl AdminCalls {
     pub(crate) async fn list_redis_moves(
         &self,
         message: v1::ListRedisMovesRequest,
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ListRedisMovesResponse> {
-        self.prepare_read(message.stale, time, &client, ALL_NAMESPACES).await?;
-        let state = self.node.state();
+        self.context.prepare_read(message.stale, time, &client, ALL_NAMESPACES).await?;
+        let state = self.context.state();
         client.check_authenticated(&state)?;
         let is_readable = |record: &&RedisMove| client.check_role(&state, Role::Read, &record.namespace).is_ok();
         let moves = state.redis_moves().iter().filter(is_readable).map(to_message).collect();
@@ -54,7 +54,7 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::SetRedisMoveResponse> {
-        self.check_health()?;
+        self.context.check_health()?;
         let mut record = from_message(message.record.ok_or_else(|| CallError::invalid("record", "is required"))?)?;
         if finishes {
             if !record.is_serving() {
@@ -63,14 +63,15 @@ impl CallHandler {
             record.owner = OwningSide::Finished;
         }
         let token_min = NonZeroU64::new(message.token_min);
-        let audit = self.begin_audit(client, AuditAction::SetRedisMove(record.clone(), token_min));
+        let audit = self.context.begin_audit(client, AuditAction::SetRedisMove(record.clone(), token_min));
         let changed = async {
-            self.check_may_administer(&client, &record.namespace)?;
+            self.context.check_may_administer(&client, &record.namespace)?;
             let change = SetRedisMove { record, previous_version: message.previous_version };
             self.submit_for_move(Operation::SetRedisMove(Box::new(change)), time, &client).await?;
             if let Some(token_min) = token_min {
                 // The clock bounds the value, so that no client can use up the tokens or put them ahead of M86.
-                let minimum = token_min.get().min(time_to_counter(Duration::from_millis(self.node.unix_ms())));
+                let minimum =
+                    token_min.get().min(time_to_counter(Duration::from_millis(self.context.node().unix_ms())));
                 self.submit_for_move(Operation::RaiseTokens { minimum }, time, &client).await?;
             }
             Ok(v1::SetRedisMoveResponse {})
@@ -79,7 +80,7 @@ impl CallHandler {
     }
 
     async fn submit_for_move(&self, operation: Operation, time: CallTiming, client: &ClientContext) -> CallResult<()> {
-        match self.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
+        match self.context.submit_audited(client, operation, time.deadline()).await?.into_certain()? {
             Outcome::Done => Ok(()),
             other => Err(CallError::from_outcome(other, "SetRedisMove")),
         }

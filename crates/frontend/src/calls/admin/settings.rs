@@ -3,14 +3,14 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{ChangeSetting, Operation, Outcome, Role, Setting, TrackedPattern};
 
+use super::AdminCalls;
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::calls::CallHandler;
 use crate::calls::context::{ALL_NAMESPACES, CallTiming};
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
-impl CallHandler {
+impl AdminCalls {
     /// Returns the settings of the namespaces that the client may read. Rate limits are listed only to admins.
     pub(crate) async fn list_settings(
         &self,
@@ -18,8 +18,8 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ListSettingsResponse> {
-        self.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
-        let state = self.node.state();
+        self.context.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
+        let state = self.context.state();
         client.check_authenticated(&state)?;
         let is_readable = |setting: &&Setting| match setting {
             Setting::RedisDatabase { namespace, .. } | Setting::Tracked(TrackedPattern { namespace, .. }) => {
@@ -38,13 +38,13 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ChangeSettingResponse> {
-        self.check_health()?;
+        self.context.check_health()?;
         let mut change = validate::setting_change(message)?;
-        self.read_barrier(time).await?;
+        self.context.read_barrier(time).await?;
         let previous = self.complete_setting_change(&mut change).as_ref().and_then(convert::setting);
         let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &change;
         let response = v1::ChangeSettingResponse { setting: convert::setting(setting), previous };
-        let audit = self.begin_audit(client, AuditAction::ChangeSetting(change.clone()));
+        let audit = self.context.begin_audit(client, AuditAction::ChangeSetting(change.clone()));
         let changed = async {
             let namespace = match &change {
                 ChangeSetting::Set(Setting::Tracked(pattern)) | ChangeSetting::Remove(Setting::Tracked(pattern)) => {
@@ -52,12 +52,12 @@ impl CallHandler {
                 }
                 _ => ALL_NAMESPACES,
             };
-            self.check_may_administer(&client, namespace)?;
+            self.context.check_may_administer(&client, namespace)?;
             if let ChangeSetting::Set(Setting::RateLimit { principal, .. }) = &change {
                 self.check_principal_name(&client, principal)?;
             }
             let operation = Operation::ChangeSetting(change);
-            match self.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
+            match self.context.submit_audited(&client, operation, time.deadline()).await?.into_certain()? {
                 Outcome::Done => Ok(response),
                 other => Err(CallError::from_outcome(other, "ChangeSetting")),
             }
@@ -68,7 +68,7 @@ impl CallHandler {
     /// Fills in the fields that the node supplies. Returns the setting that the change replaces or removes.
     fn complete_setting_change(&self, change: &mut ChangeSetting) -> Option<Setting> {
         let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &*change;
-        let previous = self.node.state().settings().iter().find(|other| other.has_same_subject(setting)).cloned();
+        let previous = self.context.state().settings().iter().find(|other| other.has_same_subject(setting)).cloned();
         match (change, &previous) {
             (
                 ChangeSetting::Remove(Setting::RedisDatabase { namespace, .. }),
@@ -76,7 +76,7 @@ impl CallHandler {
             ) if namespace.is_empty() => namespace.clone_from(current),
             // Always the current time: the state machine may set its wall clock from it (M115).
             (ChangeSetting::Set(Setting::Tracked(pattern)), _) => {
-                pattern.since_unix_ms = self.node.unix_ms();
+                pattern.since_unix_ms = self.context.node().unix_ms();
             }
             _ => {}
         }
@@ -85,7 +85,7 @@ impl CallHandler {
 
     /// Rejects an unknown name. Checks the client's role first, so that only admins can find out which names exist.
     fn check_principal_name(&self, client: &ClientContext, name: &str) -> CallResult<()> {
-        let state = self.node.state();
+        let state = self.context.state();
         client.check_role(&state, Role::Admin, ALL_NAMESPACES)?;
         if state.access_entry_by_name(name).is_some() {
             return Ok(());

@@ -10,11 +10,11 @@ use leasehold_consensus::SubmitError;
 use leasehold_state_machine::{DenialReason, LEVEL_ACCESS, Operation, Ownership, Principal, Role, StateMachine};
 use tokio::time::Instant;
 
+use super::CallContext;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::error::CallResult;
 
-impl CallHandler {
+impl CallContext {
     /// Returns whether this node has TLS, and the client has no credential that the node or `apply` verifies.
     pub(in crate::calls) fn is_confined(&self, state: &StateMachine, client: &ClientContext) -> bool {
         self.options.security.is_some()

@@ -2,16 +2,16 @@
 
 use leasehold_state_machine::{DenialReason, Principal, Role};
 
+use super::CallContext;
 use super::time::CallTiming;
 use crate::auth::audit::{AuditAction, AuditGuard};
 use crate::auth::{ClientContext, is_known_principal};
-use crate::calls::CallHandler;
 use crate::error::{CallError, CallResult};
 
 /// The namespace to check for cluster-wide permissions. Only the pattern `*` matches it.
 pub(in crate::calls) const ALL_NAMESPACES: &str = "*";
 
-impl CallHandler {
+impl CallContext {
     /// Requires the cluster secret, if one is configured.
     pub(in crate::calls) fn check_secret_if_set(&self, client: &ClientContext) -> CallResult<()> {
         if self.options.security.is_some() { self.check_secret(client) } else { Ok(()) }

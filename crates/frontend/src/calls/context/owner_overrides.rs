@@ -1,8 +1,8 @@
 //! Audits calls that act on the locks of another principal, which admins and the cluster secret may do.
 //!
-//! A call submits every command through [`CallHandler::submit_audited`], which finds out by itself whether the command
+//! A call submits every command through [`CallContext::submit_audited`], which finds out by itself whether the command
 //! needs a line, so only this module uses `Node::submit_as` for a call. The streams and the acquire have their own
-//! paths, and check [`CallHandler::may_override_owner`] first. The same paths deny such calls to anonymous
+//! paths, and check [`CallContext::may_override_owner`] first. The same paths deny such calls to anonymous
 //! clients (see `anonymous_clients`).
 
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use leasehold_state_machine::{
 };
 use tokio::time::Instant;
 
+use super::CallContext;
 use super::submit::SubmitReply;
 use crate::auth::ClientContext;
 use crate::auth::audit::{AuditAction, AuditGuard};
-use crate::calls::CallHandler;
 use crate::error::{CallError, CallResult};
 
-impl CallHandler {
+impl CallContext {
     /// Returns false if `operation` needs neither an audit line nor a check of its owner.
     pub(crate) fn may_override_owner(&self, client: &ClientContext, operation: &Operation) -> bool {
         let state = self.node.state();
@@ -51,8 +51,8 @@ impl CallHandler {
         operation: Operation,
         deadline: Instant,
     ) -> impl Future<Output = SubmitReply> + use<> {
-        let calls = Arc::clone(self);
-        let task = runtime::spawn(async move { calls.submit_override(&client, operation, deadline).await });
+        let context = Arc::clone(self);
+        let task = runtime::spawn(async move { context.submit_override(&client, operation, deadline).await });
         async { task.await.unwrap_or(Err(SubmitError::OutcomeUnknown)) }
     }
 

@@ -9,42 +9,27 @@ use std::sync::Arc;
 use leasehold_consensus::{NodeNumber, PeerQueryError};
 use prost::Message;
 
-use crate::activity::FailedTriesReport;
-use crate::calls::CallHandler;
+use super::CallContext;
 
-/// The response is a `RedisRejections`.
-pub(in crate::calls) const REDIS_REJECTIONS: &[u8] = b"redis-rejections";
-/// The name is followed by an `AssignmentTable`, and the response is another.
-pub(in crate::calls) const REDIS_ASSIGNMENTS: &[u8] = b"redis-assignments:";
-/// The response is a `ListPasswordlessResponse`.
-pub(in crate::calls) const PASSWORDLESS: &[u8] = b"passwordless";
-/// The response is a `TopReport`.
-pub(in crate::calls) const TOP: &[u8] = b"top";
-/// The response is a `TrendsReport`.
-pub(in crate::calls) const TRENDS: &[u8] = b"trends";
-/// The response is a `NodeLatency`.
-pub(in crate::calls) const LATENCY: &[u8] = b"latency";
-/// The response is a `FailedTriesReport`.
-pub(in crate::calls) const FAILED_TRIES: &[u8] = b"failed-tries";
+/// Owns data that other nodes query.
+pub(crate) trait PeerQueryHandler: Send + Sync {
+    /// Returns `None` for a query that belongs to another handler, or that cannot be decoded. Must not block.
+    fn respond(&self, query: &[u8]) -> Option<Vec<u8>>;
+}
 
-impl CallHandler {
-    pub(in crate::calls) fn serve_peer_queries(self: &Arc<Self>) {
-        // The node owns the callback, so a strong reference would form a cycle.
-        let calls = Arc::downgrade(self);
-        self.node.set_query_handler(move |request| {
-            let calls = calls.upgrade().ok_or(PeerQueryError::Unreachable)?;
-            match request {
-                REDIS_REJECTIONS => Ok(calls.local_redis_rejections().encode_to_vec()),
-                PASSWORDLESS => Ok(calls.local_passwordless().encode_to_vec()),
-                TOP => Ok(calls.local_top().encode_to_vec()),
-                TRENDS => Ok(calls.local_trends().encode_to_vec()),
-                LATENCY => Ok(calls.local_latency().encode_to_vec()),
-                FAILED_TRIES => Ok(FailedTriesReport::new(calls.local_failed_tries()).encode_to_vec()),
-                _ => request
-                    .strip_prefix(REDIS_ASSIGNMENTS)
-                    .and_then(|table| calls.merge_redis_assignments(table))
-                    .ok_or(PeerQueryError::Unsupported),
+impl CallContext {
+    /// Responds to the queries of other nodes for as long as the caller keeps `handlers`.
+    pub(crate) fn serve_peer_queries(&self, handlers: &[Arc<dyn PeerQueryHandler>]) {
+        // The node owns the callback, and a handler owns the node, so strong references would form a cycle.
+        let handlers: Vec<_> = handlers.iter().map(Arc::downgrade).collect();
+        self.node.set_query_handler(move |query| {
+            for handler in &handlers {
+                let handler = handler.upgrade().ok_or(PeerQueryError::Unreachable)?;
+                if let Some(response) = handler.respond(query) {
+                    return Ok(response);
+                }
             }
+            Err(PeerQueryError::Unsupported)
         });
     }
 
@@ -58,7 +43,7 @@ impl CallHandler {
         (responses.into_values().flatten().collect(), missing)
     }
 
-    pub(in crate::calls) async fn query_peers<T: Message + Default>(
+    pub(crate) async fn query_peers<T: Message + Default>(
         &self,
         query: &[u8],
     ) -> BTreeMap<NodeNumber, Result<T, PeerQueryError>> {

@@ -1,16 +1,16 @@
 //! Per-node quotas for each principal, and for all unauthenticated clients combined.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use leasehold_state_machine::Principal;
 use tokio::sync::Semaphore;
 
+use super::CallContext;
 use crate::auth::QuotaClass;
-use crate::calls::CallHandler;
 use crate::options::FrontendOptions;
-use crate::quota::{FairShares, PrincipalRates, RateLimiter, Reservation};
-use crate::watch::WatchThrottles;
+use crate::quota::{FairShares, RateLimiter, Reservation};
 
 /// Request rate limit for all unauthenticated clients combined.
 const UNAUTHENTICATED_REQUESTS_PER_SECOND: usize = 200;
@@ -28,28 +28,25 @@ pub(crate) struct Quotas {
     pub(crate) background_releases: Arc<Semaphore>,
     pub(crate) stream_shares: FairShares,
     pub(crate) wait_shares: FairShares,
-    pub(in crate::calls) watch_shares: FairShares,
-    pub(in crate::calls) watch_throttles: WatchThrottles,
-    pub(in crate::calls) principal_rates: PrincipalRates,
+    /// Approximate total size of the large responses that the clients of streams and WebSockets have not read yet.
+    pub(crate) unread_response_bytes: AtomicUsize,
     unauthenticated_limiter: Arc<RateLimiter>,
 }
 
 impl Quotas {
-    pub(in crate::calls) fn new(options: &FrontendOptions) -> Self {
+    pub(super) fn new(options: &FrontendOptions) -> Self {
         let streams_max = options.connections_max.saturating_mul(STREAMS_PER_CONNECTION);
         Self {
             background_releases: Arc::new(Semaphore::new(BACKGROUND_RELEASES_MAX)),
             stream_shares: FairShares::new("principal_streams_max", streams_max),
             wait_shares: FairShares::new("principal_waits_max", options.waits_max),
-            watch_shares: FairShares::new("principal_watches_max", options.watches_max),
-            watch_throttles: WatchThrottles::new(options.watch_events_per_second),
-            principal_rates: PrincipalRates::default(),
+            unread_response_bytes: AtomicUsize::new(0),
             unauthenticated_limiter: RateLimiter::new(UNAUTHENTICATED_BURST),
         }
     }
 }
 
-impl CallHandler {
+impl CallContext {
     /// Classifies a client using the local state, which may lag. The result only selects quotas, and must not be used
     /// for authorization.
     pub(crate) fn quota_class(&self, principal: Option<Principal>) -> QuotaClass {

@@ -3,12 +3,12 @@
 use leasehold_state_machine::{LogTime, Rejection, Role, StateMachine};
 use parking_lot::RwLockReadGuard;
 
+use super::CallContext;
 use super::time::CallTiming;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::error::{CallError, CallResult};
 
-impl CallHandler {
+impl CallContext {
     /// Makes subsequent reads linearizable, and returns the leader's clock if the leader reported it. Fails if this
     /// node lags so far that it rejects calls, because another node can respond sooner.
     pub(crate) async fn read_barrier(&self, time: CallTiming) -> CallResult<Option<LogTime>> {

@@ -10,9 +10,9 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{DenialReason, HOLD_ACTOR_SCOPE, LeaseId, RenewOutcome, Role, StateMachine, TokenHash};
 
+use super::CallContext;
 use super::authorization::ALL_NAMESPACES;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::error::CallResult;
 
 /// Placeholder for the owner and lock name of a step that the client cannot read. Clients print both verbatim.
@@ -20,7 +20,7 @@ const REDACTED: &str = "(hidden)";
 /// Length of the pseudonym that replaces the `client` field of a hold, in hexadecimal digits.
 const PSEUDONYM_DIGITS: usize = 16;
 
-impl CallHandler {
+impl CallContext {
     /// Redacts the holders or the deadlock cycle in an acquire response.
     pub(in crate::calls) fn redact_acquire_response(
         &self,

@@ -1,20 +1,19 @@
 //! Finds contended locks, longest wait first.
 
-use leasehold_consensus::ReadPacer;
+use leasehold_consensus::{Node, ReadPacer};
 use leasehold_state_machine::ContendedLock;
 
 use super::scope::ListScope;
-use crate::calls::CallHandler;
 use crate::error::CallResult;
 
 /// Finding this many contended locks costs about as much as copying one row into a response.
 const FOUND_PER_ROW: usize = 4;
 
-impl CallHandler {
+impl ListScope<'_> {
     /// Returns up to `limit` contended locks that follow `after`, longest wait first.
     pub(in crate::calls) async fn scan_contended_locks(
         &self,
-        scope: ListScope<'_>,
+        node: &Node,
         prefix: &str,
         after: Option<&ContendedLock>,
         limit: usize,
@@ -24,9 +23,9 @@ impl CallHandler {
         let mut waiter_id_max = u64::MAX;
         for chunk_index in 0.. {
             let found = {
-                let state = self.node.state();
-                scope.authorize(&state)?;
-                let includes = |namespace: &str| scope.includes(&state, namespace);
+                let state = node.state();
+                self.authorize(&state)?;
+                let includes = |namespace: &str| self.includes(&state, namespace);
                 state.contended_locks_in_chunk(includes, prefix, after, waiter_id_max, chunk_index)
             };
             let Some(found) = found else { break };

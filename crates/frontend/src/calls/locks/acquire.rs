@@ -25,10 +25,9 @@ use tokio::time::timeout_at;
 
 use super::admission::{Admission, Request};
 use super::cancel::CancelGuard;
-use super::waits;
 use super::waits::WaitEnd;
+use super::{LockCalls, waits};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::CallTiming;
 use crate::calls::statistics::CountedCall;
 use crate::error::{CallError, CallResult};
@@ -109,7 +108,7 @@ enum AcquireEvent {
     WaitEnded(WaitEnd),
 }
 
-impl CallHandler {
+impl LockCalls {
     /// Validates an acquire request. The caller must submit the result.
     ///
     /// Dropping the result's guard before the response is delivered cancels the acquire. The exception is an acquire
@@ -129,7 +128,7 @@ impl CallHandler {
             }
         };
         let acquire = validate::acquire_request(message, namespace, request, lowest_unanswered)?;
-        let state = self.node.state();
+        let state = self.context.state();
         let Admission { is_admitted, counted } = self.admit(&state, Request::Acquire(&acquire), client)?;
         grant_log::log_request(&acquire, client);
         let appears_held = acquire.wait == WaitMode::Try && state.precheck_try_lock(&acquire, LogTime(0)).is_some();
@@ -174,8 +173,8 @@ impl CallHandler {
     ) -> CallResult<GuardedResponse> {
         let operation = Operation::Acquire(validated.acquire.clone());
         let mut audits = Vec::new();
-        if self.may_override_owner(&client, &operation) {
-            audits = self.begin_override_audits(&client, &operation, time.deadline()).await?;
+        if self.context.may_override_owner(&client, &operation) {
+            audits = self.context.begin_override_audits(&client, &operation, time.deadline()).await?;
         }
         let converted = self.run_acquire(validated, time, client).await;
         for (_, audit) in audits {
@@ -210,9 +209,9 @@ impl CallHandler {
             match Box::pin(self.precheck_try_lock(&acquire, time, &client)).await {
                 Ok(None) => {}
                 Ok(Some(held)) => {
-                    self.count_failed_try(&counted, &held.name);
+                    self.statistics.count_failed_try(&counted, &held.name);
                     return Ok(unguarded_response(
-                        self.redact_acquire_response(&client, convert::held_response(held)),
+                        self.context.redact_acquire_response(&client, convert::held_response(held)),
                         guard,
                     ));
                 }
@@ -220,7 +219,7 @@ impl CallHandler {
             }
         }
         let acquire = Operation::Acquire(acquire);
-        let outcome = guard.submit(&self.node, client.sender(), acquire, time.deadline()).await;
+        let outcome = guard.submit(self.context.node(), client.sender(), acquire, time.deadline()).await;
         self.response_for_outcome(outcome, guard, &counted, &client)
     }
 
@@ -249,8 +248,8 @@ impl CallHandler {
     /// Returns whether the locks are still held after this node has applied its own writes. The client may have just
     /// released them through this node.
     pub(super) async fn is_still_held(&self, acquire: &Acquire, time: CallTiming) -> bool {
-        self.wait_for_own_writes(time).await;
-        self.node.state().precheck_try_lock(acquire, LogTime(0)).is_some()
+        self.context.wait_for_own_writes(time).await;
+        self.context.state().precheck_try_lock(acquire, LogTime(0)).is_some()
     }
 
     /// Denies a try-lock without a log entry if `Held` is its only possible outcome. Returns `None` if the try-lock
@@ -261,8 +260,8 @@ impl CallHandler {
         time: CallTiming,
         client: &ClientContext,
     ) -> Result<Option<HeldOutcome>, CallError> {
-        let Some(clock) = self.read_barrier(time).await? else { return Ok(None) };
-        let state = self.node.state();
+        let Some(clock) = self.context.read_barrier(time).await? else { return Ok(None) };
+        let state = self.context.state();
         client.check_role(&state, Role::Use, &acquire.namespace)?;
         Ok(state.precheck_try_lock(acquire, clock))
     }
@@ -276,7 +275,7 @@ impl CallHandler {
         counted: CountedCall,
     ) -> CallResult<GuardedResponse> {
         // Register before submitting, because this node may apply the grant before the outcome arrives.
-        let share = self.quotas.wait_shares.try_acquire(self.quota_class(client.principal));
+        let share = self.context.quotas().wait_shares.try_acquire(self.context.quota_class(client.principal));
         let registered =
             share.and_then(|share| Ok((share, self.wait_registry.register(acquire.request, acquire.attempt)?)));
         let (_share, mut wait) = match registered {
@@ -287,7 +286,7 @@ impl CallHandler {
         let outlives_call = survives_aborted_call(&acquire, &guard);
         let progress = {
             let acquire = Operation::Acquire(acquire);
-            let submit = guard.submit(&self.node, client.sender(), acquire, time.deadline());
+            let submit = guard.submit(self.context.node(), client.sender(), acquire, time.deadline());
             tokio::select! {
                 biased;
                 outcome = submit => AcquireEvent::Outcome(outcome),
@@ -296,7 +295,7 @@ impl CallHandler {
         };
         let end = match progress {
             AcquireEvent::Outcome(Ok(Outcome::Queued(_))) => {
-                self.count_queued(&counted, &queue.lock);
+                self.statistics.count_queued(&counted, &queue.lock);
                 match timeout_at(time.wait_deadline(), wait.wait_for_end()).await {
                     Ok(end) => end,
                     Err(_) if time.has_client_deadline() && outlives_call => {
@@ -314,7 +313,7 @@ impl CallHandler {
             // That node may abandon the grant unless our copy is also in the log, so wait for the outcome of ours.
             AcquireEvent::WaitEnded(end @ WaitEnd::Granted(_)) => match guard.wait_for_outcome().await {
                 Some(Ok(Outcome::Queued(_))) => {
-                    self.count_queued(&counted, &queue.lock);
+                    self.statistics.count_queued(&counted, &queue.lock);
                     end
                 }
                 None | Some(Ok(Outcome::Granted(_))) => end,
@@ -324,7 +323,7 @@ impl CallHandler {
         };
         if end == WaitEnd::Stopping && guard.has_generated_id() {
             // The client will retry on another node under a different request id, so this node has to cancel the wait.
-            guard.cancel_now(&self.node).await;
+            guard.cancel_now(self.context.node()).await;
             return Err(CallError::Stopping);
         }
         self.response_for_wait_end(end, &queue, guard, &client)
@@ -339,11 +338,11 @@ impl CallHandler {
         client: &ClientContext,
     ) -> CallResult<GuardedResponse> {
         guard.record_outcome(&outcome);
-        let redact = |response| self.redact_acquire_response(client, response);
+        let redact = |response| self.context.redact_acquire_response(client, response);
         match outcome {
             Ok(Outcome::Granted(granted)) => Ok(granted_response(granted, guard, client)),
             Ok(Outcome::Held(held)) => {
-                self.count_failed_try(counted, &held.name);
+                self.statistics.count_failed_try(counted, &held.name);
                 Ok(unguarded_response(redact(convert::held_response(held)), guard))
             }
             Ok(Outcome::Ended(ended)) => Ok(unguarded_response(convert::ended_response(ended), guard)),
@@ -371,7 +370,7 @@ impl CallHandler {
             WaitEnd::TimedOut => Ok(unguarded_response(convert::wait_ended_response(self.queue_length(queue)), guard)),
             WaitEnd::RequestEnded(ended) if ended.reason == LossReason::Cancelled => {
                 // The wait may have been canceled because its principal was revoked.
-                if let Err(revoked) = client.check_authenticated(&self.node.state()) {
+                if let Err(revoked) = client.check_authenticated(&self.context.state()) {
                     return Err(unguarded_error(revoked, guard));
                 }
                 if guard.has_generated_id() {
@@ -390,7 +389,7 @@ impl CallHandler {
     }
 
     fn queue_length(&self, queue: &QueueKey) -> u32 {
-        let length = self.node.state().waiter_count(&queue.namespace, &queue.lock);
+        let length = self.context.state().waiter_count(&queue.namespace, &queue.lock);
         u32::try_from(length).unwrap_or(u32::MAX)
     }
 
@@ -405,7 +404,7 @@ impl CallHandler {
         let (request, attempt) = (validate::request_id(id)?, validate::attempt(message.attempt));
         self.admit_end(request, &client)?;
         let cancel = Operation::CancelAcquire(CancelAcquire { request, attempt, unless_renewed: false });
-        match self.submit_audited(&client, cancel, time.deadline()).await?.into_certain()? {
+        match self.context.submit_audited(&client, cancel, time.deadline()).await?.into_certain()? {
             Outcome::Cancelled(cancelled) => Ok(convert::cancel_response(cancelled)),
             other => Err(CallError::from_outcome(other, "CancelAcquire")),
         }

@@ -21,8 +21,8 @@ use rand::RngExt;
 
 use self::request::lock_names;
 pub(super) use self::request::{Request, RequestClass};
+use super::LockCalls;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, check_caught_up};
 use crate::calls::statistics::{CountedCall, principal_name};
 use crate::error::{CallError, CallResult};
@@ -54,13 +54,13 @@ impl Policy {
 
 /// The result of checking a request against the local state.
 pub(super) struct Admission {
-    /// If false, the request must pass [`CallHandler::confirm_admission`] before it is submitted.
+    /// If false, the request must pass [`LockCalls::confirm_admission`] before it is submitted.
     pub(super) is_admitted: bool,
     /// `None` for a queued request, which is not counted as contended again.
     pub(super) counted: CountedCall,
 }
 
-impl CallHandler {
+impl LockCalls {
     /// Classifies, checks and counts an acquire or a hold. Fails only if the request is invalid under any limits.
     pub(super) fn admit(
         &self,
@@ -74,9 +74,9 @@ impl CallHandler {
         let may_be_charged_twice = class == RequestClass::New
             && request.may_wait()
             && state.rate_limit(principal_name(state, client)).is_some()
-            && self.node.has_unapplied_writes();
+            && self.context.node().has_unapplied_writes();
         let may_be_foreign =
-            self.is_confined(state, client) && state.acquire_ownership(acquire) != Ownership::NoPrincipal;
+            self.context.is_confined(state, client) && state.acquire_ownership(acquire) != Ownership::NoPrincipal;
         let is_admitted =
             !may_be_charged_twice && !may_be_foreign && self.check_policies(state, request, class, client).is_ok();
         if !is_admitted && let Err(invalid) = check_acquire(acquire, &WIDEST_LIMITS) {
@@ -87,24 +87,24 @@ impl CallHandler {
         let counted = match client.api {
             // A Redis command may attempt several acquires or none, so `redis::execute` counts and charges it.
             Api::Redis => None,
-            _ => self.count_call(state, client, Role::Use, &acquire.namespace, lock_names(acquire)),
+            _ => self.statistics.count_call(state, client, Role::Use, &acquire.namespace, lock_names(acquire)),
         };
         Ok(Admission { is_admitted, counted: counted.filter(|_| class != RequestClass::Repeated { is_queued: true }) })
     }
 
     /// Checks and counts the cancel of an acquire or the release of a hold.
     pub(super) fn admit_end(&self, id: RequestId, client: &ClientContext) -> CallResult<()> {
-        self.refresh_health();
-        let (state, request) = (self.node.state(), Request::End(id));
-        self.count_call_on(&state, client, state.request_target(id));
+        self.context.refresh_health();
+        let (state, request) = (self.context.state(), Request::End(id));
+        self.statistics.count_call_on(&state, client, state.request_target(id));
         self.check_policies(&state, request, request.classify(&state), client)
     }
 
     /// Checks a request to open a session. A new session takes memory as a lock does, but no rate limit counts it.
     pub(super) async fn admit_session(&self, session: LeaseId, time: CallTiming) -> CallResult<()> {
         if self.memory_limit.check().is_err() {
-            self.read_barrier(time).await?;
-            if self.node.state().get_session(session).is_none() {
+            self.context.read_barrier(time).await?;
+            if self.context.state().get_session(session).is_none() {
                 return self.memory_limit.check();
             }
         }
@@ -125,21 +125,21 @@ impl CallHandler {
         client: &ClientContext,
     ) -> CallResult<CallTiming> {
         let check = || {
-            let state = self.node.state();
+            let state = self.context.state();
             self.check_policies(&state, request, request.classify(&state), client)
         };
-        self.read_barrier(time).await?;
+        self.context.read_barrier(time).await?;
         let mut checked = check();
         if !matches!(checked, Err(CallError::RateLimited { .. })) {
             return checked.map(|()| time);
         }
-        self.count_rate_limited(counted, request.acquire().into_iter().flat_map(lock_names));
+        self.statistics.count_rate_limited(counted, request.acquire().into_iter().flat_map(lock_names));
         let wait_end = time.wait_deadline().min(time.started_at() + wait_max);
         let mut jitter = THROTTLE_JITTER_INITIAL;
         while let Err(CallError::RateLimited { retry_after, .. }) = checked
             && !time_until(wait_end).is_zero()
         {
-            let _share = self.quotas.wait_shares.try_acquire(self.quota_class(client.principal))?;
+            let _share = self.context.quotas().wait_shares.try_acquire(self.context.quota_class(client.principal))?;
             let delay = retry_after + random::rng().random_range(Duration::ZERO..jitter);
             tokio::time::sleep(delay.min(time_until(wait_end))).await;
             jitter = THROTTLE_JITTER_MAX.min(jitter * 2);
@@ -160,13 +160,15 @@ impl CallHandler {
         use RequestClass::{New, Release, Renewal, Repeated};
         Policy::ALL.into_iter().try_for_each(|policy| match (policy, class, request.acquire()) {
             (Policy::GracePeriod, New | Repeated { is_queued: true }, _) => {
-                self.health.check().and_then(|()| self.health.check_can_grant())
+                self.context.health().check().and_then(|()| self.context.health().check_can_grant())
             }
-            (Policy::GracePeriod, Repeated { is_queued: false } | Renewal | Release, _) => self.health.check(),
+            (Policy::GracePeriod, Repeated { is_queued: false } | Renewal | Release, _) => {
+                self.context.health().check()
+            }
             (Policy::Limits, New, Some(new)) => Ok(check_acquire(new, &state.limits(&new.namespace))?),
             (Policy::Limits, _, Some(accepted)) => Ok(check_acquire(accepted, &WIDEST_LIMITS)?),
             (Policy::Limits, _, None) => Ok(()),
-            (Policy::Access, _, Some(acquire)) if self.is_confined(state, client) => {
+            (Policy::Access, _, Some(acquire)) if self.context.is_confined(state, client) => {
                 check_access(state, request, class, client)?;
                 let target = (Some(&*acquire.namespace), lock_names(acquire).next());
                 check_caught_up(state, state.acquire_ownership(acquire))
@@ -184,7 +186,7 @@ impl CallHandler {
     /// Charges one new request to the client's rate limit, if it has one.
     pub(crate) fn charge_rate(&self, state: &StateMachine, client: &ClientContext) -> CallResult<()> {
         let principal = principal_name(state, client);
-        state.rate_limit(principal).map_or(Ok(()), |rate| self.quotas.principal_rates.try_charge(principal, rate))
+        state.rate_limit(principal).map_or(Ok(()), |rate| self.principal_rates.try_charge(principal, rate))
     }
 }
 

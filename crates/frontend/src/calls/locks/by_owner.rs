@@ -21,10 +21,10 @@ use leasehold_state_machine::{
     RenewOutcome, Role, StateMachine,
 };
 
+use super::LockCalls;
 use super::lease::renewal_results;
 use super::release::ReleaseTargets;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, state_lag_ms};
 use crate::error::{CallError, CallResult};
 use crate::validate;
@@ -62,7 +62,7 @@ pub(crate) enum UnlockOutcome {
     HeldByOther,
 }
 
-/// Like [`CallHandler::holder_summaries`], for a caller that has the state's read guard.
+/// Like [`LockCalls::holder_summaries`], for a caller that has the state's read guard.
 pub(crate) fn holder_summaries(
     state: &StateMachine,
     namespace: &str,
@@ -73,9 +73,9 @@ pub(crate) fn holder_summaries(
     names.iter().map(|name| state.holder_summary(namespace, name).advanced_by(elapsed)).collect()
 }
 
-impl CallHandler {
+impl LockCalls {
     /// Returns the holders of these locks from one consistent read of the local state. Linearizable after
-    /// [`CallHandler::read_barrier`].
+    /// `CallContext::read_barrier`.
     ///
     /// Pass the barrier's result as `clock` to get remaining TTLs as of that time. Otherwise they are relative to the
     /// last applied entry.
@@ -85,7 +85,7 @@ impl CallHandler {
         names: &[String],
         clock: Option<LogTime>,
     ) -> Vec<HolderSummary> {
-        holder_summaries(&self.node.state(), namespace, names, clock)
+        holder_summaries(&self.context.state(), namespace, names, clock)
     }
 
     /// Releases all of these grants, or none if one of them is no longer current.
@@ -96,12 +96,12 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<CasOutcome> {
-        self.check_health()?;
+        self.context.check_health()?;
         let all_or_nothing = locks.len() > 1;
-        let targets = ReleaseTargets::new(&locks, &self.node.state());
+        let targets = ReleaseTargets::new(&locks, &self.context.state());
         let release = Release { namespace: namespace.to_owned(), locks, all_or_nothing, exit_status: None };
         let release = Operation::Release(release);
-        let mut submitted = self.submit_audited(&client, release, time.deadline()).await?;
+        let mut submitted = self.context.submit_audited(&client, release, time.deadline()).await?;
         if matches!(submitted, SubmitOutcome::Ambiguous(_)) {
             submitted = Box::pin(self.fill_loss_reasons(&targets, Ok(submitted), time)).await?;
         }
@@ -132,7 +132,7 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<CasOutcome> {
-        self.check_health()?;
+        self.context.check_health()?;
         let (NewTtl::Fixed(ttl_ms) | NewTtl::FromRemaining(ttl_ms)) = ttl;
         let renewal = |held: &&ExclusiveHolder| RenewLease {
             lease: held.lease,
@@ -187,23 +187,28 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<UnlockOutcome> {
-        self.check_health()?;
+        self.context.check_health()?;
         validate::lock_name("name", name)?;
         if client.principal.is_some() {
             // Authorize before comparing the owner. Otherwise the error would reveal whether a guessed owner is
             // correct.
-            self.authorize(&client, Role::Read, namespace, time).await.map_err(|error| error.with_lock(Some(name)))?;
+            self.context
+                .authorize(&client, Role::Read, namespace, time)
+                .await
+                .map_err(|error| error.with_lock(Some(name)))?;
         }
-        self.count_call(&self.node.state(), &client, Role::Use, namespace, [name]);
+        self.statistics.count_call(&self.context.state(), &client, Role::Use, namespace, [name]);
         let names = [name.to_owned()];
         let is_owner =
             |summary: &HolderSummary| matches!(summary, HolderSummary::Exclusive(holder) if holder.owner == owner);
-        if self.node.has_unapplied_writes() && !self.holder_summaries(namespace, &names, None).iter().any(is_owner) {
-            Box::pin(self.wait_for_own_writes(time)).await;
+        if self.context.node().has_unapplied_writes()
+            && !self.holder_summaries(namespace, &names, None).iter().any(is_owner)
+        {
+            Box::pin(self.context.wait_for_own_writes(time)).await;
         }
         for attempt in 0..=CAS_ATTEMPTS_MAX {
             if attempt > 0 {
-                self.read_barrier(time).await?;
+                self.context.read_barrier(time).await?;
             }
             let outcome = match self.holder_summaries(namespace, &names, None).pop() {
                 Some(HolderSummary::Exclusive(holder)) if holder.owner == owner => {
@@ -222,7 +227,7 @@ impl CallHandler {
             if attempt > 0 {
                 // A release is authorized when it is applied. The other outcomes reveal the state of the lock, so they
                 // require read access.
-                client.check_role(&self.node.state(), Role::Read, namespace)?;
+                client.check_role(&self.context.state(), Role::Read, namespace)?;
                 return Ok(outcome);
             }
         }

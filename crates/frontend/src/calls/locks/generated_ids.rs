@@ -36,7 +36,7 @@ impl RequestIdGenerator {
         Arc::new(Self { client_id: id_ranges::node_client_id(node, random), counters: Mutex::default() })
     }
 
-    pub(in crate::calls) fn client_id(&self) -> u64 {
+    pub(super) fn client_id(&self) -> u64 {
         self.client_id
     }
 

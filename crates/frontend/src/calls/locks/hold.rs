@@ -20,11 +20,11 @@ use leasehold_state_machine::{
 };
 use tokio::time::{Instant, timeout_at};
 
+use super::LockCalls;
 use super::admission::{Admission, Request};
 use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
 use super::release::recordable_exit_status;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, SubmitReply};
 use crate::calls::statistics::CountedCall;
 use crate::error::{CallError, CallResult};
@@ -59,8 +59,8 @@ pub(crate) struct HoldContext {
 }
 
 impl ValidatedHold {
-    /// Returns whether [`Self::into_command`] and [`CallHandler::hold_state`] can be used instead of
-    /// [`CallHandler::run_hold`].
+    /// Returns whether [`Self::into_command`] and [`LockCalls::hold_state`] can be used instead of
+    /// [`LockCalls::run_hold`].
     pub(crate) fn is_single_command(&self) -> bool {
         self.poll_timeout.is_zero() && !self.appears_held && self.is_admitted
     }
@@ -86,7 +86,7 @@ impl HoldContext {
     }
 }
 
-impl CallHandler {
+impl LockCalls {
     /// Acquires or renews the locks of a hold.
     pub(crate) async fn hold(
         &self,
@@ -101,7 +101,7 @@ impl CallHandler {
     pub(crate) fn validate_hold(&self, message: v1::HoldRequest, client: &ClientContext) -> CallResult<ValidatedHold> {
         let wait = Duration::from_millis(message.wait_ms.unwrap_or(0));
         let namespace = validate::namespace(message.namespace.clone())?;
-        let state = self.node.state();
+        let state = self.context.state();
         let wait_ms_max = state.limits(&namespace).wait_ms_max;
         let hold = validate::hold_request(message, namespace, client.address, wait_ms_max)?;
         let Admission { is_admitted, counted } = self.admit(&state, Request::Hold(&hold), client)?;
@@ -165,7 +165,7 @@ impl CallHandler {
         time: CallTiming,
         client: &ClientContext,
     ) -> SubmitReply {
-        let submitted = self.submit_audited(client, operation, time.deadline()).await;
+        let submitted = self.context.submit_audited(client, operation, time.deadline()).await;
         if pending.may_be_anonymous(&submitted, client) {
             return Box::pin(self.renew_anonymous_hold(pending, submitted, time, client)).await;
         }
@@ -184,7 +184,7 @@ impl CallHandler {
             return Ok(None);
         }
         let held = self.precheck_try_lock(&hold.acquire, time, client).await?;
-        let held = held.inspect(|held| self.count_failed_try(counted, &held.name));
+        let held = held.inspect(|held| self.statistics.count_failed_try(counted, &held.name));
         Ok(held.map(|held| self.denied_state(client, convert::held_response(held))))
     }
 
@@ -200,7 +200,7 @@ impl CallHandler {
         };
         let _share = waiting
             .as_ref()
-            .map(|_| self.quotas.wait_shares.try_acquire(self.quota_class(client.principal)))
+            .map(|_| self.context.quotas().wait_shares.try_acquire(self.context.quota_class(client.principal)))
             .transpose()?;
         let poll_deadline = time.started_at() + poll_timeout;
         let (operation, pending) = validated.into_command();
@@ -209,7 +209,7 @@ impl CallHandler {
             (Ok(SubmitOutcome::Certain(Outcome::Granted(granted))), None) => {
                 let subscription = self.hold_subscribers.subscribe(SubscriptionKey::Lease(granted.lease));
                 // The subscription reports a loss from now on. Check the state for one that has already happened.
-                let view = self.node.state().request_status(request);
+                let view = self.context.state().request_status(request);
                 // A lagging node may still have the end of an earlier wait of this hold, which is not a loss.
                 if let RequestView::Ended { outcome, .. } = view
                     && granted.grants.iter().any(|grant| outcome.token == Some(grant.token))
@@ -222,7 +222,7 @@ impl CallHandler {
                 Ok(wait_for_loss(subscription, poll_deadline, held).await)
             }
             (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
-                self.count_queued(counted, &names[0]);
+                self.statistics.count_queued(counted, &names[0]);
                 Ok(match timeout_at(poll_deadline, subscription.wait_for_update()).await {
                     // Until it is renewed, `apply` assumes that the client has not received this grant (M117).
                     Ok(HoldUpdate::Granted(granted, _)) if granted.min_hold_ms > 0 => {
@@ -247,7 +247,7 @@ impl CallHandler {
                     Ok(HoldUpdate::NoLeader) => return Err(CallError::LeaderLostStillQueued),
                     // Waiters ahead of this one may have left in the meantime.
                     _ => pending.waiting_state(
-                        self.node.state().count_waiters_ahead(request).unwrap_or(u32::MAX).min(queued.ahead),
+                        self.context.state().count_waiters_ahead(request).unwrap_or(u32::MAX).min(queued.ahead),
                     ),
                 })
             }
@@ -265,12 +265,12 @@ impl CallHandler {
         match submitted?.into_certain()? {
             Outcome::Granted(granted) => Ok(held_state(&granted, &pending.names, granted.left_ms, client)),
             Outcome::Queued(queued) => {
-                self.count_queued(&pending.counted, &pending.names[0]);
+                self.statistics.count_queued(&pending.counted, &pending.names[0]);
                 Ok(pending.waiting_state(queued.ahead))
             }
             Outcome::Ended(ended) => Ok(self.lost_state_with_note(ended, &pending.namespace, &pending.names)),
             Outcome::Held(held) => {
-                self.count_failed_try(&pending.counted, &held.name);
+                self.statistics.count_failed_try(&pending.counted, &held.name);
                 Ok(self.denied_state(client, convert::held_response(held)))
             }
             Outcome::Deadlock(deadlock) => {
@@ -298,16 +298,16 @@ impl CallHandler {
         client: &ClientContext,
     ) -> Option<GrantOutcome> {
         // Use a new deadline, because the wait may have used up the call's own.
-        let time = CallTiming::start(None, self.options());
+        let time = CallTiming::start(None, self.context.options());
         let renewal = Operation::Hold(Hold { token: granted.grants.first().map(|grant| grant.token), ..hold });
-        match self.submit_audited(client, renewal, time.deadline()).await {
+        match self.context.submit_audited(client, renewal, time.deadline()).await {
             Ok(SubmitOutcome::Certain(Outcome::Granted(extended))) => Some(extended),
             _ => None,
         }
     }
 
     fn denied_state(&self, client: &ClientContext, response: v1::AcquireResponse) -> State {
-        let reason = match self.redact_acquire_response(client, response).result {
+        let reason = match self.context.redact_acquire_response(client, response).result {
             Some(AcquireResult::Busy(busy)) => Some(Reason::Busy(busy)),
             Some(AcquireResult::Deadlock(deadlock)) => Some(Reason::Deadlock(deadlock)),
             _ => None,
@@ -318,7 +318,7 @@ impl CallHandler {
     fn lost_state_with_note(&self, ended: EndedOutcome, namespace: &str, names: &[String]) -> State {
         let note = ended.token.and_then(|first| {
             let tokens = first.0..first.0 + names.len() as u64;
-            let state = self.node.state();
+            let state = self.context.state();
             names.iter().find_map(|name| force_release_note(&state, namespace, name, &tokens))
         });
         lost_state(Some(ended.reason), note.unwrap_or_default())
@@ -332,13 +332,13 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<v1::EndHoldResponse> {
         let end = self.validate_end_hold(&message, &client)?;
-        end_hold_response(self.submit_audited(&client, end, time.deadline()).await)
+        end_hold_response(self.context.submit_audited(&client, end, time.deadline()).await)
     }
 
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
         let request = validate::hold_id(&message.id)?;
         self.admit_end(request, client)?;
-        let exit_status = recordable_exit_status(message.exit_status, || self.node.state().level());
+        let exit_status = recordable_exit_status(message.exit_status, || self.context.state().level());
         Ok(Operation::EndHold(EndHold { request, exit_status }))
     }
 }

@@ -8,15 +8,15 @@ use leasehold_state_machine::{
 };
 use tokio::time::Instant;
 
+use super::LockCalls;
 use super::by_owner::CAS_ATTEMPTS_MAX;
 use super::renewal_batcher::RenewResult;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, SubmitReply};
 use crate::error::{CallError, CallResult, status};
 use crate::{convert, validate};
 
-impl CallHandler {
+impl LockCalls {
     /// Renews leases. An exact renewal sets the remaining TTL to exactly the requested value. Renewals that are neither
     /// exact nor all-or-nothing are batched with those of other clients.
     pub(crate) async fn renew(
@@ -25,9 +25,9 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::RenewResponse> {
-        self.check_health()?;
+        self.context.check_health()?;
         let leases = validate::renewals(&message.leases)?;
-        self.count_renewal(&client, &leases);
+        self.statistics.count_renewal(&client, &leases);
         let is_single = message.leases.len() == 1;
         // The flag has no effect on a single lease.
         let all_or_nothing = message.all_or_nothing && !is_single;
@@ -37,15 +37,15 @@ impl CallHandler {
         let count = leases.len();
         // The batcher shares one command among all anonymous clients, so it cannot deny one of them.
         let may_be_foreign = {
-            let state = self.node.state();
-            self.is_confined(&state, &client)
+            let state = self.context.state();
+            self.context.is_confined(&state, &client)
                 && state.leases_ownership(leases.iter().map(|renewal| renewal.lease)) != Ownership::NoPrincipal
         };
         let renewed = if exact {
             self.renew_with_exact_ttl(&Renew { leases, all_or_nothing }, time, client).await
         } else if all_or_nothing {
             let renew = Operation::Renew(Renew { leases, all_or_nothing });
-            let submitted = self.submit_audited(&client, renew, time.deadline()).await;
+            let submitted = self.context.submit_audited(&client, renew, time.deadline()).await;
             let outcome = submitted.and_then(SubmitOutcome::into_certain).map_err(CallError::from);
             outcome.and_then(|outcome| renewal_results(outcome, count))
         } else if may_be_foreign {
@@ -53,7 +53,7 @@ impl CallHandler {
         } else {
             self.renewal_batcher.renew(client.principal, leases, time.deadline()).await
         };
-        let renewed = self.redact_renewal_results(&client, renewed, count)?;
+        let renewed = self.context.redact_renewal_results(&client, renewed, count)?;
         let mut is_audited = false;
         let mut results = Vec::with_capacity(renewed.len());
         for (i, (requested, renewed)) in message.leases.into_iter().zip(renewed).enumerate() {
@@ -101,13 +101,13 @@ impl CallHandler {
         client: ClientContext,
     ) -> RenewResult {
         let renew = Operation::Renew(Renew { leases: leases.clone(), all_or_nothing: false });
-        self.check_ownership(&client, &renew, time.deadline()).await?;
+        self.context.check_ownership(&client, &renew, time.deadline()).await?;
         self.renewal_batcher.renew(client.principal, leases, time.deadline()).await
     }
 
     /// Builds the error for a client that tried to renew another principal's lease.
     pub(super) fn not_owner_error(&self, client: &ClientContext, lease: LeaseId) -> CallError {
-        self.node.state().lease_denial(client.principal.as_ref(), DenialReason::NotOwner, lease).into()
+        self.context.state().lease_denial(client.principal.as_ref(), DenialReason::NotOwner, lease).into()
     }
 
     /// Submits exact renewals that apply only if their leases still have the expected renewal counts. A delayed
@@ -121,13 +121,13 @@ impl CallHandler {
     ) -> SubmitReply {
         let operation =
             Operation::ConditionalRenew(ConditionalRenew { renew, renewal_counts: expected_renewal_counts });
-        self.submit_audited(&client, operation, deadline).await
+        self.context.submit_audited(&client, operation, deadline).await
     }
 
     /// Submits exact renewals that are conditional on the renewal counts in the local state.
     async fn renew_if_unchanged(&self, renew: &Renew, time: CallTiming, client: ClientContext) -> SubmitReply {
         let expected_renewal_counts = {
-            let state = self.node.state();
+            let state = self.context.state();
             renew.leases.iter().map(|renewal| state.renewal_count(renewal.lease)).collect()
         };
         self.submit_conditional_renew(client, renew.clone(), expected_renewal_counts, time.deadline()).await
@@ -135,7 +135,7 @@ impl CallHandler {
 
     /// Renews leases when at least one renewal is exact. Retries if other calls renew the same leases concurrently.
     async fn renew_with_exact_ttl(&self, renew: &Renew, time: CallTiming, client: ClientContext) -> RenewResult {
-        self.wait_for_own_writes(time).await;
+        self.context.wait_for_own_writes(time).await;
         if let SubmitOutcome::Certain(outcome) = self.renew_if_unchanged(renew, time, client).await? {
             let renewed = renewal_results(outcome, renew.leases.len())?;
             if !needs_retry(renew, &renewed) {
@@ -153,7 +153,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> Result<Vec<RenewOutcome>, SubmitError> {
         for _ in 0..CAS_ATTEMPTS_MAX {
-            if self.read_barrier(time).await.is_err() {
+            if self.context.read_barrier(time).await.is_err() {
                 break;
             }
             let submitted = self.renew_if_unchanged(renew, time, client).await;
@@ -173,8 +173,8 @@ impl CallHandler {
     /// Returns whether a lease ended because it was closed.
     async fn was_lease_closed(&self, lease: LeaseId, time: CallTiming) -> CallResult<bool> {
         // The lease may have been closed, so the error must not claim that the call had no effect.
-        self.read_barrier(time).await.map_err(|_| SubmitError::OutcomeUnknown)?;
-        Ok(self.node.state().lease_end_reason(lease) == Some(LossReason::LeaseClosed))
+        self.context.read_barrier(time).await.map_err(|_| SubmitError::OutcomeUnknown)?;
+        Ok(self.context.state().lease_end_reason(lease) == Some(LossReason::LeaseClosed))
     }
 
     /// Closes a lease or a session.
@@ -184,14 +184,14 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::CloseLeaseResponse> {
-        self.check_health()?;
+        self.context.check_health()?;
         let lease = validate::lease_id("lease", &message.lease)?;
         {
-            let state = self.node.state();
-            self.count_call_on(&state, &client, state.lease_target(lease));
+            let state = self.context.state();
+            self.statistics.count_call_on(&state, &client, state.lease_target(lease));
         }
         let close = Operation::CloseLease(CloseLease { lease });
-        let outcome = match self.submit_audited(&client, close, time.deadline()).await? {
+        let outcome = match self.context.submit_audited(&client, close, time.deadline()).await? {
             // An earlier attempt may have closed the lease. If so, the number of grants that it ended is unknown.
             SubmitOutcome::Ambiguous(Outcome::LeaseClosed(closed)) => {
                 Outcome::LeaseClosed(CloseLeaseOutcome { closed: self.was_lease_closed(lease, time).await?, ..closed })

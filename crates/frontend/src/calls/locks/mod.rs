@@ -1,4 +1,12 @@
 //! The calls that acquire, renew and release locks.
+//!
+//! Each kind of call has its own module, such as `acquire` or `release`. The other modules support them:
+//!
+//! - `admission` classifies requests, and applies the policies that may reject or delay them.
+//! - `waits` tracks queued acquires, and describes what happens to them when the leader fails.
+//! - `cancel` cleans up after an acquire whose call was aborted.
+//! - `renewal_batcher` batches many renewals into one command.
+//! - `by_owner` serves Redis and Dapr clients, which have no fencing tokens.
 
 mod acquire;
 mod admission;
@@ -18,17 +26,87 @@ mod session;
 mod value;
 mod waits;
 
+use std::sync::Arc;
+
+use leasehold_platform::random;
+use rand::RngExt;
+use tokio_util::sync::CancellationToken;
+
 pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};
 pub use self::admission::Policy;
 pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome, holder_summaries};
 pub(crate) use self::cancel::CancelGuard;
-pub(super) use self::cancel::{CancelQueue, Timeouts};
-pub(super) use self::generated_ids::RequestIdGenerator;
+use self::cancel::{CancelQueue, Timeouts};
+use self::generated_ids::RequestIdGenerator;
 pub(crate) use self::hold::{HoldContext, end_hold_response};
 pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
-pub(super) use self::memory::MemoryLimit;
+use self::memory::MemoryLimit;
 pub(crate) use self::mutex::LockOptions;
-pub(super) use self::orphans::spawn_cleanup;
 pub(crate) use self::release::PendingRelease;
-pub(super) use self::renewal_batcher::RenewalBatcher;
+use self::renewal_batcher::RenewalBatcher;
 pub(crate) use self::waits::{WaitEnd, WaitRegistry};
+use crate::calls::context::CallContext;
+use crate::calls::statistics::Statistics;
+use crate::quota::PrincipalRates;
+use crate::watch::EventBus;
+
+/// Acquires, renews and releases locks.
+pub(crate) struct LockCalls {
+    context: Arc<CallContext>,
+    statistics: Arc<Statistics>,
+    wait_registry: Arc<WaitRegistry>,
+    hold_subscribers: Arc<HoldSubscribers>,
+    /// Has the loss reasons that the state no longer records.
+    event_bus: Arc<EventBus>,
+    memory_limit: Arc<MemoryLimit>,
+    principal_rates: PrincipalRates,
+    request_ids: Arc<RequestIdGenerator>,
+    cancel_queue: CancelQueue,
+    renewal_batcher: RenewalBatcher,
+}
+
+impl LockCalls {
+    /// Also starts the background tasks, such as those for cancels and renewals. They run until `stop` is canceled.
+    pub(super) fn start(
+        context: Arc<CallContext>,
+        statistics: Arc<Statistics>,
+        wait_registry: Arc<WaitRegistry>,
+        hold_subscribers: Arc<HoldSubscribers>,
+        event_bus: Arc<EventBus>,
+        stop: &CancellationToken,
+    ) -> Arc<Self> {
+        let node = context.node();
+        let options = context.options();
+        let timeouts = Timeouts { attempt: options.default_timeout, total: options.call_max };
+        let cancel_queue = CancelQueue::start(node.clone(), timeouts, stop.clone());
+        let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
+        let request_ids = RequestIdGenerator::new(node.id(), random::rng().random());
+        orphans::spawn_cleanup(node.clone(), request_ids.client_id(), stop.clone());
+        let memory_limit = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
+        Arc::new(Self {
+            context,
+            statistics,
+            wait_registry,
+            hold_subscribers,
+            event_bus,
+            memory_limit,
+            principal_rates: PrincipalRates::default(),
+            request_ids,
+            cancel_queue,
+            renewal_batcher,
+        })
+    }
+
+    /// Reports the loss of the leader to the waits that keep their queue position, because their clients have an id to
+    /// retry with.
+    pub(crate) fn end_resumable_waits(&self) {
+        let generated = self.request_ids.client_id();
+        self.wait_registry.notify_if(|(request, _)| request.client != generated, &WaitEnd::NoLeader);
+        self.hold_subscribers.notify_all(&HoldUpdate::NoLeader);
+    }
+
+    /// Reports the loss of the leader to all waits. Those without a request id lose their queue position.
+    pub(crate) fn end_all_waits(&self) {
+        self.wait_registry.notify_all(&WaitEnd::NoLeader);
+    }
+}

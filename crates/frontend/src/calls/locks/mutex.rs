@@ -14,13 +14,13 @@ use leasehold_state_machine::DenialReason;
 
 pub(crate) use self::lock::LockOptions;
 use self::validity::Validity;
+use super::LockCalls;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::CallTiming;
 use crate::error::{CallError, CallResult};
 use crate::validate;
 
-impl CallHandler {
+impl LockCalls {
     /// Renews the hold of a handle.
     pub(crate) async fn renew_mutex(
         &self,
@@ -29,7 +29,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<v1::MutexRenewResponse> {
         let renewal = validate::decode_handle(&message.handle)?;
-        self.ping()?;
+        self.context.ping()?;
         let name = renewal.locks[0].name.clone();
         match self.run_hold(self.validate_hold(renewal, &client)?, time, client).await {
             Ok(State::Held(held)) => {
@@ -47,7 +47,7 @@ impl CallHandler {
             Ok(State::Waiting(_) | State::Refused(_)) => Err(CallError::UnexpectedOutcome { command: "Hold" }),
             // The request differs from the hold's first one. A handle repeats every field, so the principal differs.
             Err(CallError::InvalidField { field, .. }) if field == "id" => {
-                Err(client.denial_error(&self.node.state(), DenialReason::NotOwner).with_lock(Some(&name)))
+                Err(client.denial_error(&self.context.state(), DenialReason::NotOwner).with_lock(Some(&name)))
             }
             Err(error) => Err(error),
         }
@@ -61,7 +61,7 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<v1::MutexUnlockResponse> {
         let v1::HoldRequest { id, mut locks, .. } = validate::decode_handle(&message.handle)?;
-        self.ping()?;
+        self.context.ping()?;
         let ended = self.end_hold(v1::EndHoldRequest { id, exit_status: None }, time, client).await?;
         if ended.released {
             Ok(v1::MutexUnlockResponse {})

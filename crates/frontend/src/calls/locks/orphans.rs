@@ -24,7 +24,7 @@ const POLLS_PER_CLEANUP: u32 = 4;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Spawns a task that cancels orphaned waits until `stop` is canceled.
-pub(in crate::calls) fn spawn_cleanup(node: Node, own_client_id: u64, stop: CancellationToken) {
+pub(super) fn spawn_cleanup(node: Node, own_client_id: u64, stop: CancellationToken) {
     runtime::spawn(async move { stop.run_until_cancelled(run_cleanup(node, own_client_id)).await });
 }
 

@@ -14,9 +14,9 @@ use leasehold_state_machine::{
     FencingToken, ForceRelease, HeldLock, LossReason, Operation, Outcome, Release, ReleaseOutcome, Role, StateMachine,
 };
 
+use super::LockCalls;
 use crate::auth::ClientContext;
 use crate::auth::audit::AuditAction;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, SubmitReply};
 use crate::error::{CallError, CallResult};
 use crate::watch::LossReasons;
@@ -75,7 +75,7 @@ pub(crate) struct PendingRelease {
 
 impl PendingRelease {
     /// Returns whether the outcome lacks the loss reason of a grant that has ended. If so, the response must be built
-    /// with [`CallHandler::release_response_with_reasons`].
+    /// with [`LockCalls::release_response_with_reasons`].
     pub(crate) fn lacks_loss_reason(submitted: &SubmitReply) -> bool {
         let Ok(SubmitOutcome::Certain(outcome) | SubmitOutcome::Ambiguous(outcome)) = submitted else { return false };
         match outcome {
@@ -121,18 +121,18 @@ fn attribute_to_first_attempt(lock: &mut ReleaseOutcome, reason: LossReason) {
     }
 }
 
-impl CallHandler {
+impl LockCalls {
     pub(crate) fn validate_release(
         &self,
         mut message: v1::ReleaseRequest,
         client: &ClientContext,
     ) -> CallResult<(Release, PendingRelease)> {
-        self.check_health()?;
+        self.context.check_health()?;
         let has_lock_list = !message.locks.is_empty();
         let namespace = validate::namespace(std::mem::take(&mut message.namespace))?;
         let locks = validate::release_request(&message)?;
-        let state = self.node.state();
-        self.count_call(&state, client, Role::Use, &namespace, locks.iter().map(|lock| &*lock.name));
+        let state = self.context.state();
+        self.statistics.count_call(&state, client, Role::Use, &namespace, locks.iter().map(|lock| &*lock.name));
         let targets = ReleaseTargets::new(&locks, &state);
         // The flag has no effect on a single lock.
         let all_or_nothing = message.all_or_nothing && locks.len() > 1;
@@ -152,7 +152,7 @@ impl CallHandler {
         }
         let mut submitted = submitted?;
         // This node may lag behind the leader.
-        let is_caught_up = self.read_barrier(time).await.is_ok();
+        let is_caught_up = self.context.read_barrier(time).await.is_ok();
         let LossReasons { reasons, complete_after } = self.event_bus.loss_reasons(targets.tokens.as_slice()).await;
         let outcome = match &mut submitted {
             SubmitOutcome::Certain(outcome) => outcome,
@@ -182,7 +182,7 @@ impl CallHandler {
         submitted: SubmitReply,
     ) -> CallResult<v1::ReleaseResponse> {
         let submitted =
-            self.fill_loss_reasons(&release.targets, submitted, CallTiming::start(None, &self.options)).await;
+            self.fill_loss_reasons(&release.targets, submitted, CallTiming::start(None, self.context.options())).await;
         release.into_response(submitted)
     }
 
@@ -195,7 +195,7 @@ impl CallHandler {
     ) -> CallResult<v1::ReleaseResponse> {
         let (release, pending) = self.validate_release(message, &client)?;
         let release = Operation::Release(release);
-        let mut submitted = self.submit_audited(&client, release, time.deadline()).await;
+        let mut submitted = self.context.submit_audited(&client, release, time.deadline()).await;
         if PendingRelease::lacks_loss_reason(&submitted) {
             submitted = Box::pin(self.fill_loss_reasons(&pending.targets, submitted, time)).await;
         }
@@ -208,19 +208,19 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ForceReleaseResponse> {
-        self.check_health()?;
+        self.context.check_health()?;
         let namespace = validate::namespace(message.namespace)?;
-        let limits = self.limits(&namespace);
+        let limits = self.context.limits(&namespace);
         validate::lock_name("name", &message.name)?;
         let token = validate::fencing_token("token", message.token)?;
         validate::reason(&message.reason, &limits)?;
-        let targets = ReleaseTargets::new(&[HeldLock { name: message.name.clone(), token }], &self.node.state());
+        let targets = ReleaseTargets::new(&[HeldLock { name: message.name.clone(), token }], &self.context.state());
         let force = ForceRelease { namespace, name: message.name, token, reason: message.reason };
-        let audit = self.begin_audit(client, AuditAction::ForceRelease(force.clone()));
+        let audit = self.context.begin_audit(client, AuditAction::ForceRelease(force.clone()));
         let ended = async {
-            self.check_may_administer(&client, &force.namespace)?;
+            self.context.check_may_administer(&client, &force.namespace)?;
             let force = Operation::ForceRelease(force);
-            let submitted = self.submit_audited(&client, force, time.deadline()).await;
+            let submitted = self.context.submit_audited(&client, force, time.deadline()).await;
             match resolve_ambiguous_release(Box::pin(self.fill_loss_reasons(&targets, submitted, time)).await?)? {
                 Outcome::ForceReleased(released) => Ok(convert::force_release_response(released)),
                 other => Err(CallError::from_outcome(other, "ForceRelease")),

@@ -3,13 +3,13 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::{OpenSession, Operation, Outcome, Rejection, Role};
 
+use super::LockCalls;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::CallTiming;
 use crate::error::{CallError, CallResult};
 use crate::validate;
 
-impl CallHandler {
+impl LockCalls {
     /// Opens a session. Also succeeds if an earlier attempt has already opened it.
     pub(crate) async fn open_session(
         &self,
@@ -17,15 +17,15 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::OpenSessionResponse> {
-        self.check_health()?;
+        self.context.check_health()?;
         let namespace = validate::namespace(message.namespace.clone())?;
-        let limits = self.limits(&namespace);
+        let limits = self.context.limits(&namespace);
         let open: OpenSession = validate::open_session_request(message, namespace, &limits)?;
-        self.count_call(&self.node.state(), &client, Role::Use, &open.namespace, []);
+        self.statistics.count_call(&self.context.state(), &client, Role::Use, &open.namespace, []);
         let session = open.session;
         self.admit_session(session, time).await?;
         let open = Operation::OpenSession(open);
-        match self.submit_audited(&client, open, time.deadline()).await?.into_certain()? {
+        match self.context.submit_audited(&client, open, time.deadline()).await?.into_certain()? {
             Outcome::SessionOpened(opened) => Ok(v1::OpenSessionResponse { ttl_ms: opened.left_ms }),
             Outcome::Rejected(Rejection::BodyMismatch) => Err(CallError::SessionMismatch { session }),
             other => Err(CallError::from_outcome(other, "OpenSession")),

@@ -3,15 +3,15 @@
 use leasehold_proto::v1;
 use leasehold_state_machine::ContendedLock;
 
+use super::ReadCalls;
 use super::lock_page::LockPage;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::CallTiming;
 use crate::calls::listing::{ListScope, pages};
 use crate::error::CallResult;
 use crate::validate;
 
-impl CallHandler {
+impl ReadCalls {
     /// Returns a page of the contended locks in one namespace, or in all namespaces that the client may read.
     pub(super) async fn list_contended(
         &self,
@@ -23,11 +23,11 @@ impl CallHandler {
         validate::prefix(&message.prefix)?;
         let size = validate::page_size(message.page_size)?;
         let after = decode_page_token(&message.page_token)?;
-        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        let clock = self.context.prepare_read(message.stale, time, &client, &namespace).await?;
         let scope = ListScope { client, namespace_filter: (!message.all_namespaces).then_some(&namespace) };
-        let found = self.scan_contended_locks(scope, &message.prefix, after.as_ref(), size + 1).await?;
+        let found = scope.scan_contended_locks(self.context.node(), &message.prefix, after.as_ref(), size + 1).await?;
         let (page, last) = {
-            let state = self.node.state();
+            let state = self.context.state();
             scope.authorize(&state)?;
             let view = |lock: &ContendedLock| {
                 // The last waiter, or the client's access, may have gone since the scan.

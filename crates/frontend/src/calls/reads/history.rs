@@ -5,13 +5,13 @@ use std::cmp::Reverse;
 use leasehold_proto::v1;
 use leasehold_state_machine::{HISTORY_GRANTS_MAX, LISTED_MAX, LockHistory};
 
+use super::ReadCalls;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, applied_index, state_lag_ms};
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
-impl CallHandler {
+impl ReadCalls {
     /// Returns the current and recent holders of a lock. Linearizable.
     pub(crate) async fn history(
         &self,
@@ -22,20 +22,25 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let limit = validate::item_count("limit", message.limit)?;
-        let clock = self.prepare_read(false, time, &client, &namespace).await?;
+        let clock = self.context.prepare_read(false, time, &client, &namespace).await?;
         let (recorded, lock, read_index) = {
-            let state = self.authorized_state(&client, &namespace)?;
+            let state = self.context.authorized_state(&client, &namespace)?;
             let lock = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let lock = lock.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
             let recorded = state.lock_history(&lock.namespace, &lock.name).map(LockHistory::decoded);
             (recorded, lock.advanced_by(state_lag_ms(&state, clock)), applied_index(&state))
         };
         // An entry becomes visible in the state just before its events reach the event bus, so wait for the bus.
-        self.node.watch_applied().wait_for(|applied| *applied >= read_index).await.map_err(|_| CallError::Stopping)?;
+        self.context
+            .node()
+            .watch_applied()
+            .wait_for(|applied| *applied >= read_index)
+            .await
+            .map_err(|_| CallError::Stopping)?;
         let mut response = self.event_bus.history(&lock, read_index, limit).await;
         if let Some(recorded) = recorded {
             merge_recorded(&mut response, &recorded, limit);
-            if let Some(failed) = self.failed_tries().await.remove(&(lock.namespace, lock.name)) {
+            if let Some(failed) = self.statistics.failed_tries().await.remove(&(lock.namespace, lock.name)) {
                 (response.failed_tries, response.last_failed_try_unix_ms) = (failed.count, Some(failed.last_unix_ms));
             }
         }

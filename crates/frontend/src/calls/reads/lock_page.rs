@@ -8,10 +8,10 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{LockView, LogTime, StateMachine};
 use prost::Message;
 
+use super::ReadCalls;
 use super::locks::lock_info_at;
 use super::loss_ages::ReadPosition;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::error::CallResult;
 
 /// Encoded size at which a page ends, even if it has fewer locks than requested. It fits 1,000 ordinary locks.
@@ -51,7 +51,7 @@ impl LockPage {
     }
 }
 
-impl CallHandler {
+impl ReadCalls {
     /// Returns the locks of a page, after the calls that it has delayed have had their turn.
     pub(super) async fn finish_page(&self, mut page: LockPage) -> CallResult<Vec<v1::LockInfo>> {
         ReadPacer::default().record_bytes(page.bytes).await;

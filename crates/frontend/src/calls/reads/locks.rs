@@ -5,17 +5,17 @@ use leasehold_proto::v1;
 use leasehold_state_machine::{LISTED_MAX, LockName, LockView, LogTime, Role, StateMachine};
 use prost::Message;
 
+use super::ReadCalls;
 use super::lock_page::LockPage;
 use super::loss_ages::ReadPosition;
 use super::revisions::current_revision;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, redact_lock, state_lag_ms};
 use crate::calls::listing::ListScope;
 use crate::error::CallResult;
 use crate::{convert, validate};
 
-impl CallHandler {
+impl ReadCalls {
     /// Returns the state of one lock.
     pub(crate) async fn get(
         &self,
@@ -25,14 +25,14 @@ impl CallHandler {
     ) -> CallResult<v1::GetResponse> {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
-        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        let clock = self.context.prepare_read(message.stale, time, &client, &namespace).await?;
         let (mut lock, read) = {
-            let state = self.authorized_state(&client, &namespace)?;
+            let state = self.context.authorized_state(&client, &namespace)?;
             // The Rust client pings its stream with this read.
             if !(message.stale && message.name == "-") {
                 // The console polls the lock that it shows, which would make an idle lock the busiest.
                 let lock = (!client.is_web_page).then_some(&*message.name);
-                self.count_call(&state, &client, Role::Read, &namespace, lock);
+                self.statistics.count_call(&state, &client, Role::Read, &namespace, lock);
             }
             let view = state.get_lock_truncated(&namespace, &message.name, LISTED_MAX);
             let view = view.unwrap_or_else(|| convert::free_lock_view(namespace, message.name));
@@ -59,11 +59,11 @@ impl CallHandler {
         let size = validate::page_size(message.page_size)?;
         let scope = ListScope { client, namespace_filter: (!all_namespaces).then_some(&namespace) };
         let after = scope.decode_page_token(&message.page_token)?;
-        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        let clock = self.context.prepare_read(message.stale, time, &client, &namespace).await?;
         let (page, next) = {
-            let state = self.node.state();
+            let state = self.context.state();
             scope.authorize(&state)?;
-            self.count_call(&state, &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
+            self.statistics.count_call(&state, &client, Role::Read, scope.namespace_filter.unwrap_or_default(), []);
             let (found, searched_through) = scope.search(&state, &prefix, after, size);
             let view = |lock: &LockName| state.listed_lock(&lock.namespace, &lock.name);
             let (page, last) = LockPage::read(&state, clock, &client, &found, size, view);
@@ -88,10 +88,10 @@ impl CallHandler {
         let namespace = validate::namespace(message.namespace)?;
         validate::lock_name("name", &message.name)?;
         let token = validate::fencing_token("token", message.token)?;
-        let clock = self.prepare_read(message.stale, time, &client, &namespace).await?;
+        let clock = self.context.prepare_read(message.stale, time, &client, &namespace).await?;
         let (mut response, read) = {
-            let state = self.authorized_state(&client, &namespace)?;
-            self.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
+            let state = self.context.authorized_state(&client, &namespace)?;
+            self.statistics.count_call(&state, &client, Role::Read, &namespace, [&*message.name]);
             let view = state.check_token(&namespace, &message.name, token).advanced_by(state_lag_ms(&state, clock));
             (convert::check_token_response(view, current_revision(&state)), ReadPosition::new(&state, clock))
         };

@@ -1,4 +1,4 @@
-//! The calls that read and watch locks and sessions.
+//! The calls that read and watch locks and sessions. None of them writes to the log.
 
 mod contended;
 mod history;
@@ -10,5 +10,40 @@ mod revisions;
 mod sessions;
 mod watch;
 
-pub(super) use self::principal_locks::PrincipalScanCache;
+use std::sync::Arc;
+
+use self::principal_locks::PrincipalScanCache;
 pub(crate) use self::watch::AuthorizedWatch;
+use crate::calls::context::CallContext;
+use crate::calls::statistics::Statistics;
+use crate::quota::FairShares;
+use crate::watch::{EventBus, WatchThrottles};
+
+/// Reads and watches locks and sessions.
+pub(crate) struct ReadCalls {
+    context: Arc<CallContext>,
+    statistics: Arc<Statistics>,
+    event_bus: Arc<EventBus>,
+    watch_shares: FairShares,
+    watch_throttles: WatchThrottles,
+    principal_scans: PrincipalScanCache,
+}
+
+impl ReadCalls {
+    pub(super) fn new(context: Arc<CallContext>, statistics: Arc<Statistics>, event_bus: Arc<EventBus>) -> Arc<Self> {
+        let options = context.options();
+        Arc::new(Self {
+            watch_shares: FairShares::new("principal_watches_max", options.watches_max),
+            watch_throttles: WatchThrottles::new(options.watch_events_per_second),
+            principal_scans: PrincipalScanCache::default(),
+            context,
+            statistics,
+            event_bus,
+        })
+    }
+
+    /// Reports the loss of the leader to all watches.
+    pub(crate) fn end_watches(&self) {
+        self.event_bus.notify_leader_lost();
+    }
+}

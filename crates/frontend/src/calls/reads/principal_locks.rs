@@ -12,10 +12,11 @@ use leasehold_proto::v1;
 use leasehold_state_machine::FencingToken;
 use parking_lot::Mutex;
 
+use super::ReadCalls;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, state_lag_ms};
-use crate::calls::listing::pages::{self, Page};
+use crate::calls::listing::pages;
+use crate::calls::listing::pages::Page;
 use crate::error::{CallError, CallResult};
 use crate::{convert, validate};
 
@@ -24,7 +25,7 @@ const TOKENS_PER_ROW: usize = 8;
 
 /// The scan of the most recent listing that has further pages.
 #[derive(Debug, Default)]
-pub(in crate::calls) struct PrincipalScanCache(Mutex<Option<Arc<PrincipalScan>>>);
+pub(super) struct PrincipalScanCache(Mutex<Option<Arc<PrincipalScan>>>);
 
 /// The fencing tokens of a principal's grants that existed throughout a scan.
 ///
@@ -38,7 +39,7 @@ struct PrincipalScan {
     tokens: BTreeSet<FencingToken>,
 }
 
-impl CallHandler {
+impl ReadCalls {
     /// Returns a page of the locks that a principal holds, ordered by fencing token.
     pub(crate) async fn list_principal_locks(
         &self,
@@ -46,19 +47,19 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::ListPrincipalLocksResponse> {
-        self.check_secret(&client)?;
+        self.context.check_secret(&client)?;
         let size = validate::page_size(message.page_size)?;
         let after = pages::decode_token(&message.page_token)?.map(|last| last.parse().map(FencingToken));
         let after = after.transpose().map_err(|_| pages::invalid_token_error())?;
-        let clock = self.read_barrier(time).await?;
-        if self.node.state().access_entry_by_name(&message.principal).is_none() {
+        let clock = self.context.read_barrier(time).await?;
+        if self.context.state().access_entry_by_name(&message.principal).is_none() {
             return Err(CallError::UnknownPrincipal(format!("unknown principal {:?}", message.principal)));
         }
-        let access_version = self.node.state().access_version();
-        let scan = PrincipalScan::run(&self.node, &message.principal);
+        let access_version = self.context.state().access_version();
+        let scan = PrincipalScan::run(self.context.node(), &message.principal);
         let tokens = self.principal_scans.tokens_for_page(&message.principal, access_version, after, size, scan).await;
         let read = |token: FencingToken| {
-            let state = self.node.state();
+            let state = self.context.state();
             state.grant_view(token).map(|grant| convert::principal_lock(&state, grant, state_lag_ms(&state, clock)))
         };
         let mut page = Page::new(size);

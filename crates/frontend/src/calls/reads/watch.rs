@@ -9,9 +9,9 @@ use leasehold_state_machine::{Rejection, Revision, Role, StateMachine};
 use tokio::sync::watch::Receiver;
 use tokio::time::Instant;
 
+use super::ReadCalls;
 use super::revisions::{RevisionOffset, current_revision};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, applied_index, redact_lease_ids};
 use crate::error::{CallError, CallResult};
 use crate::quota::SharePermit;
@@ -55,7 +55,7 @@ impl WatchScope {
     }
 }
 
-impl CallHandler {
+impl ReadCalls {
     /// Starts a watch. `time` limits only the setup, not the watch itself.
     pub(crate) async fn watch(
         &self,
@@ -63,27 +63,27 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<AuthorizedWatch> {
-        self.check_health()?;
+        self.context.check_health()?;
         let (filter, after) = validate::watch_request(message)?;
         // Subscribe to permission changes and to events before determining the start revision, so that nothing is
         // missed in between.
         let access_version = self.event_bus.access_version();
-        let mut watcher = Watcher::register(&self.event_bus, filter.clone(), self.options.progress_interval)?;
+        let mut watcher = Watcher::register(&self.event_bus, filter.clone(), self.context.options().progress_interval)?;
         let after = self.start_position(after, time).await?;
-        let revision_offset = RevisionOffset::of(&self.node.state());
-        let mut scope = WatchScope::from_filter(&filter, &self.node.state());
-        if scope.authorize(&client, &self.node.state()).is_err() {
+        let revision_offset = RevisionOffset::of(&self.context.state());
+        let mut scope = WatchScope::from_filter(&filter, &self.context.state());
+        if scope.authorize(&client, &self.context.state()).is_err() {
             // This node may not have applied the client's access grant yet.
-            self.read_barrier(time).await?;
-            let state = self.node.state();
+            self.context.read_barrier(time).await?;
+            let state = self.context.state();
             scope = WatchScope::from_filter(&filter, &state);
             scope.authorize(&client, &state)?;
         }
-        let quota_class = self.quota_class(client.principal);
+        let quota_class = self.context.quota_class(client.principal);
         let (_permit, throttle) =
-            (self.quotas.watch_shares.try_acquire(quota_class)?, self.quotas.watch_throttles.throttle_for(quota_class));
+            (self.watch_shares.try_acquire(quota_class)?, self.watch_throttles.throttle_for(quota_class));
         watcher.resume_after(after).await.map_err(|error| revision_offset.add_to_error(error))?;
-        let (node, event_bus) = (self.node.clone(), Arc::clone(&self.event_bus));
+        let (node, event_bus) = (self.context.node().clone(), Arc::clone(&self.event_bus));
         Ok(AuthorizedWatch {
             watcher,
             revision_offset,
@@ -126,22 +126,22 @@ impl CallHandler {
         if let Some(position) = after.and_then(|after| self.applied_position(after)) {
             return Ok(position);
         }
-        self.read_barrier(time).await?;
+        self.context.read_barrier(time).await?;
         // The revision offset is unknown until the cluster has an id.
-        if self.node.state().cluster().is_none() {
+        if self.context.state().cluster().is_none() {
             return Err(Rejection::NotBootstrapped.into());
         }
         let Some(revision) = after else {
-            return Ok(Revision { index: applied_index(&self.node.state()), ordinal: u32::MAX });
+            return Ok(Revision { index: applied_index(&self.context.state()), ordinal: u32::MAX });
         };
         self.applied_position(revision)
-            .ok_or_else(|| CallError::FutureRevision { revision, latest: current_revision(&self.node.state()) })
+            .ok_or_else(|| CallError::FutureRevision { revision, latest: current_revision(&self.context.state()) })
     }
 
     /// Returns the log position of a client's revision, if this node has applied it.
     fn applied_position(&self, revision: Revision) -> Option<Revision> {
-        let applied_index = *self.node.watch_applied().borrow();
-        let state = self.node.state();
+        let applied_index = *self.context.node().watch_applied().borrow();
+        let state = self.context.state();
         let position = RevisionOffset::of(&state).subtract_from(revision)?;
         (state.cluster().is_some() && position.index <= applied_index).then_some(position)
     }

@@ -28,7 +28,7 @@ struct Entry {
 
 /// All times are monotonic.
 #[derive(Debug, Default)]
-pub(in crate::calls) struct RejectionTable {
+pub(super) struct RejectionTable {
     entries: Vec<Entry>,
     next_overflow_log_at: Duration,
 }

@@ -8,11 +8,12 @@ use std::sync::Arc;
 
 use leasehold_state_machine::{Principal, RenewLease, Role, StateMachine};
 
+use super::Statistics;
 use crate::activity::{CallCounts, CallSource, CallTotals, FailedTries, FailedTriesReport};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
-use crate::calls::context::peer_queries;
 
+/// The peer query whose response is a `FailedTriesReport`.
+pub(super) const FAILED_TRIES_QUERY: &[u8] = b"failed-tries";
 const ANONYMOUS: &str = "(anonymous)";
 /// Bounds the time for which a call with thousands of locks blocks the counting of other calls.
 const COUNTED_LOCKS_MAX: usize = 64;
@@ -20,7 +21,7 @@ const COUNTED_LOCKS_MAX: usize = 64;
 /// The source under which a call was counted, or `None` if it was not counted.
 pub(crate) type CountedCall = Option<Arc<CallSource>>;
 
-impl CallHandler {
+impl Statistics {
     /// Counts a call, unless the client lacks `role` in the namespace.
     pub(crate) fn count_call<'a>(
         &self,
@@ -62,7 +63,7 @@ impl CallHandler {
 
     /// Counts a renewal as one call in the namespace of its first lease.
     pub(in crate::calls) fn count_renewal(&self, client: &ClientContext, leases: &[RenewLease]) {
-        let state = self.node.state();
+        let state = self.context.state();
         let mut targets =
             leases.iter().take(COUNTED_LOCKS_MAX).map(|renewal| state.lease_target(renewal.lease)).peekable();
         let first = targets.peek().and_then(|(namespace, _)| *namespace);
@@ -79,9 +80,9 @@ impl CallHandler {
     pub(crate) fn count_failed_try(&self, call: &CountedCall, lock: &str) {
         self.count_result(call, [lock], CallCounts::CONTENDED);
         if let Some(source) = call
-            && self.node.state().lock_history(&source.namespace, lock).is_some()
+            && self.context.state().lock_history(&source.namespace, lock).is_some()
         {
-            let tries = FailedTries { count: 1, last_unix_ms: self.node.unix_ms() };
+            let tries = FailedTries { count: 1, last_unix_ms: self.context.node().unix_ms() };
             *self.failed_tries.lock().entry((source.namespace.clone(), lock.to_owned())).or_default() += tries;
         }
     }
@@ -101,7 +102,7 @@ impl CallHandler {
     }
 
     pub(super) fn drop_untracked_failed_tries(&self) {
-        let state = self.node.state();
+        let state = self.context.state();
         self.failed_tries.lock().retain(|(namespace, name), _| state.lock_history(namespace, name).is_some());
     }
 
@@ -113,7 +114,7 @@ impl CallHandler {
 
     /// Like [`Self::local_failed_tries`], but summed over all reachable nodes.
     pub(crate) async fn failed_tries(&self) -> BTreeMap<(String, String), FailedTries> {
-        let (reports, _) = self.collect_reports::<FailedTriesReport>(peer_queries::FAILED_TRIES).await;
+        let (reports, _) = self.context.collect_reports::<FailedTriesReport>(FAILED_TRIES_QUERY).await;
         let mut sums = self.local_failed_tries();
         reports.into_iter().for_each(|report| report.add_to(&mut sums));
         sums

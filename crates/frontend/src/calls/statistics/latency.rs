@@ -7,11 +7,14 @@ use leasehold_consensus::clock::Clock;
 use leasehold_consensus::{HistogramSnapshot, Node, NodeNumber, WriteTimings};
 use leasehold_proto::v1;
 
+use super::Statistics;
 use crate::activity::cpu_wait;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
-use crate::calls::context::{CallTiming, peer_queries};
+use crate::calls::context::CallTiming;
 use crate::error::CallResult;
+
+/// The peer query whose response is a `NodeLatency`.
+pub(super) const QUERY: &[u8] = b"latency";
 
 /// Samples since the node started.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,7 +35,7 @@ impl Total {
 
 /// A node's totals at one moment.
 #[derive(Debug, Clone)]
-pub(in crate::calls) struct Totals {
+pub(super) struct Totals {
     at: Duration,
     calls: u64,
     commit: Total,
@@ -43,7 +46,7 @@ pub(in crate::calls) struct Totals {
 }
 
 impl Totals {
-    pub(in crate::calls) fn read(node: &Node, timings: &WriteTimings, calls: u64) -> Self {
+    pub(super) fn read(node: &Node, timings: &WriteTimings, calls: u64) -> Self {
         let (waits, (cpu_count, cpu_wait)) = (node.state().stats().waits, cpu_wait::totals());
         Self {
             at: Clock::system().monotonic(),
@@ -57,21 +60,21 @@ impl Totals {
     }
 }
 
-impl CallHandler {
+impl Statistics {
     fn read_totals(&self, timings: &WriteTimings) -> Totals {
         let calls = self.activity.lock().call_count();
-        Totals::read(&self.node, timings, calls)
+        Totals::read(self.context.node(), timings, calls)
     }
 
     /// The window covers the previous step and the current one.
     pub(super) fn end_latency_step(&self) {
-        let now = self.read_totals(&self.node.write_timings());
+        let now = self.read_totals(&self.context.node().write_timings());
         let [window_start, step_start] = &mut *self.latency_steps.lock();
         *window_start = std::mem::replace(step_start, now);
     }
 
-    pub(in crate::calls) fn local_latency(&self) -> v1::NodeLatency {
-        let timings = self.node.write_timings();
+    pub(super) fn local_latency(&self) -> v1::NodeLatency {
+        let timings = self.context.node().write_timings();
         let (now, start) = (self.read_totals(&timings), self.latency_steps.lock()[0].clone());
         // The median of the probes hides lost packets. The leader's heartbeats show them.
         let to_peer = |(node, probe): (&NodeNumber, &Duration)| {
@@ -81,7 +84,7 @@ impl CallHandler {
         };
         let stall_ms = Some(to_ms(timings.disk_stall)).filter(|ms| *ms > 0.0);
         v1::NodeLatency {
-            node: self.node.id(),
+            node: self.context.node().id(),
             window_ms: now.at.saturating_sub(start.at).as_millis() as u64,
             calls: now.calls.saturating_sub(start.calls),
             commit_ms: now.commit.mean_since(start.commit),
@@ -90,7 +93,7 @@ impl CallHandler {
             cpu_wait_ms: now.cpu_wait.mean_since(start.cpu_wait),
             queued: now.queue.count.saturating_sub(start.queue.count),
             queue_ms: now.queue.mean_since(start.queue),
-            waiters: self.node.state().table_sizes().waits as u64,
+            waiters: self.context.state().table_sizes().waits as u64,
         }
     }
 
@@ -101,8 +104,8 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::LatencyResponse> {
-        self.authenticate_without_leader(&client, time).await?;
-        let (mut nodes, missing_nodes) = self.collect_reports(peer_queries::LATENCY).await;
+        self.context.authenticate_without_leader(&client, time).await?;
+        let (mut nodes, missing_nodes) = self.context.collect_reports(QUERY).await;
         nodes.push(self.local_latency());
         nodes.sort_by_key(|node| node.node);
         Ok(v1::LatencyResponse { nodes, missing_nodes })

@@ -1,27 +1,28 @@
-//! The timer that ends each step of the statistics.
+//! Divides time into steps. One timer ends a step of every statistic, so that their windows cover the same time.
 
 use std::sync::Arc;
 
 use leasehold_consensus::runtime;
 use tokio_util::sync::CancellationToken;
 
-use crate::calls::CallHandler;
+use super::Statistics;
 
-impl CallHandler {
-    /// Ends each step of the trends and of `top` when it is due, until `stop` is canceled.
-    pub(in crate::calls) fn spawn_step_timer(self: &Arc<Self>, stop: CancellationToken) {
-        let calls = Arc::downgrade(self);
-        runtime::spawn(async move {
-            while let Some(duration) = calls.upgrade().map(|calls| calls.trends.lock().step_duration())
-                && stop.run_until_cancelled(tokio::time::sleep(duration)).await.is_some()
-                && let Some(calls) = calls.upgrade()
-            {
-                let now = calls.current_reading();
-                calls.activity.lock().end_step(now.monotonic);
-                calls.trends.lock().end_step(now);
-                calls.end_latency_step();
-                calls.drop_untracked_failed_tries();
+impl Statistics {
+    pub(super) fn spawn_step_timer(self: Arc<Self>, stop: CancellationToken) {
+        runtime::spawn(stop.run_until_cancelled_owned(async move {
+            loop {
+                let step_duration = self.trends.lock().step_duration();
+                tokio::time::sleep(step_duration).await;
+                self.end_step();
             }
-        });
+        }));
+    }
+
+    fn end_step(&self) {
+        let now = self.current_reading();
+        self.activity.lock().end_step(now.monotonic);
+        self.trends.lock().end_step(now);
+        self.end_latency_step();
+        self.drop_untracked_failed_tries();
     }
 }

@@ -8,14 +8,16 @@ use leasehold_consensus::clock::Clock;
 use leasehold_proto::v1;
 use leasehold_state_machine::{LogTime, Role};
 
+use super::Statistics;
 use crate::activity::{CallCounts, TopReport, sum_by_name};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
-use crate::calls::context::{ALL_NAMESPACES, CallTiming, peer_queries, state_lag_ms};
+use crate::calls::context::{ALL_NAMESPACES, CallTiming, state_lag_ms};
 use crate::calls::listing::ListScope;
 use crate::error::CallResult;
 use crate::validate;
 
+/// The peer query whose response is a `TopReport`.
+pub(super) const QUERY: &[u8] = b"top";
 const DEFAULT_LIMIT: usize = 10;
 const LIMIT_MAX: usize = 100;
 /// The number of locks with waiters that are ranked even without recent calls: those with the longest waits.
@@ -25,8 +27,8 @@ const ROWS_PER_LONGEST_WAIT: usize = 5;
 /// How long to wait for the leader's clock. Without it, holder ages are as of the last applied entry.
 const LEADER_CLOCK_TIMEOUT: Duration = Duration::from_millis(500);
 
-impl CallHandler {
-    pub(in crate::calls) fn local_top(&self) -> TopReport {
+impl Statistics {
+    pub(super) fn local_top(&self) -> TopReport {
         self.activity.lock().top(Clock::system().monotonic())
     }
 
@@ -40,23 +42,23 @@ impl CallHandler {
         let limit = if message.limit == 0 { DEFAULT_LIMIT } else { LIMIT_MAX.min(message.limit as usize) };
         let namespace = Some(message.namespace).filter(|name| !name.is_empty()).map(validate::namespace).transpose()?;
         let scope = ListScope { client, namespace_filter: namespace.as_deref() };
-        if scope.authorize(&self.node.state()).is_err() {
+        if scope.authorize(&self.context.state()).is_err() {
             // This node may not have applied the client's access grant yet. The scan checks again.
-            self.read_barrier(time).await?;
+            self.context.read_barrier(time).await?;
         }
-        let clock_time = CallTiming::start(Some(LEADER_CLOCK_TIMEOUT), &self.options);
-        let clock = self.read_barrier(clock_time).await.ok().flatten();
-        let queues = self.scan_contended_locks(scope, "", None, QUEUES_MAX).await?;
-        let (reports, missing_nodes) = self.collect_reports(peer_queries::TOP).await;
+        let clock_time = CallTiming::start(Some(LEADER_CLOCK_TIMEOUT), self.context.options());
+        let clock = self.context.read_barrier(clock_time).await.ok().flatten();
+        let queues = scope.scan_contended_locks(self.context.node(), "", None, QUEUES_MAX).await?;
+        let (reports, missing_nodes) = self.context.collect_reports(QUERY).await;
         let mut all = self.local_top();
         reports.into_iter().for_each(|report| all.append(report));
         // The reports are bounded, but each pass over them takes thousands of rows.
         let mut pacer = ReadPacer::default();
         pacer.record_rows(all.locks.len()).await;
         let covers_all =
-            namespace.is_none() && client.check_role(&self.node.state(), Role::Read, ALL_NAMESPACES).is_ok();
+            namespace.is_none() && client.check_role(&self.context.state(), Role::Read, ALL_NAMESPACES).is_ok();
         for entries in [&mut all.locks, &mut all.sources] {
-            entries.retain(|entry| covers_all || scope.includes(&self.node.state(), &entry.namespace));
+            entries.retain(|entry| covers_all || scope.includes(&self.context.state(), &entry.namespace));
         }
 
         let mut locks = sum_by_name(&all.locks, |lock| (&lock.namespace, &lock.name));
@@ -94,7 +96,7 @@ impl CallHandler {
     }
 
     fn with_lock_state(&self, entry: v1::TopEntry, clock: Option<LogTime>) -> v1::TopEntry {
-        let state = self.node.state();
+        let state = self.context.state();
         let lock = state.get_lock_truncated(&entry.namespace, &entry.name, 1).unwrap_or_default();
         let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms + state_lag_ms(&state, clock));
         v1::TopEntry { waiters: u32::try_from(lock.waiter_count).unwrap_or(u32::MAX), held_ms, ..entry }

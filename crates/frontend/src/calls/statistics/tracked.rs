@@ -6,8 +6,8 @@ use leasehold_consensus::ReadPacer;
 use leasehold_proto::v1;
 use leasehold_state_machine::TrackedLockView;
 
+use super::Statistics;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{ALL_NAMESPACES, CallTiming, state_lag_ms};
 use crate::calls::listing::ListScope;
 use crate::convert::{self, saturating_u32};
@@ -18,7 +18,7 @@ const RUNS_MAX: u32 = 10;
 /// The runs of all locks together, which keeps the response below gRPC's default size limit.
 const RESPONSE_RUNS_MAX: usize = 3_000;
 
-impl CallHandler {
+impl Statistics {
     /// Returns the tracked locks that the client may read. Linearizable, except for the failed try-locks.
     pub(crate) async fn list_tracked(
         &self,
@@ -29,12 +29,12 @@ impl CallHandler {
         if message.runs > RUNS_MAX {
             return Err(CallError::invalid("runs", format!("{} is above the maximum of {RUNS_MAX}", message.runs)));
         }
-        let clock = self.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
-        let now_unix_ms = self.node.unix_ms();
+        let clock = self.context.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
+        let now_unix_ms = self.context.node().unix_ms();
         let namespace_filter = Some(message.namespace.as_str()).filter(|namespace| !namespace.is_empty());
         let scope = ListScope { client, namespace_filter };
         let (patterns, names): (Vec<_>, _) = {
-            let state = self.node.state();
+            let state = self.context.state();
             scope.authorize(&state)?;
             let patterns = state.tracked_patterns().filter(|(pattern, ..)| scope.includes(&state, &pattern.namespace));
             let patterns = patterns.map(|(pattern, lock_count, full)| v1::TrackedPatternStatus {
@@ -48,7 +48,7 @@ impl CallHandler {
         };
         ReadPacer::default().record_rows(patterns.len() + names.len()).await;
         let runs = (message.runs as usize).min(RESPONSE_RUNS_MAX / names.len().max(1));
-        let locks = read_tracked_locks(&self.node, &names, |state, lock| {
+        let locks = read_tracked_locks(self.context.node(), &names, |state, lock| {
             let is_listed = scope.includes(state, lock.namespace);
             is_listed.then(|| describe(lock, runs, state_lag_ms(state, clock), now_unix_ms))
         });

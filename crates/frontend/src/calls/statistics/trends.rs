@@ -5,20 +5,23 @@ use leasehold_consensus::clock::Clock;
 use leasehold_consensus::debug::election_count;
 use leasehold_proto::v1;
 
+use super::Statistics;
 use crate::activity::trends::{self, Reading, TrendsReport};
 use crate::activity::{STEP_MS, latency};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
-use crate::calls::context::{CallTiming, peer_queries};
+use crate::calls::context::CallTiming;
 use crate::error::CallResult;
 
-impl CallHandler {
+/// The peer query whose response is a `TrendsReport`.
+pub(super) const QUERY: &[u8] = b"trends";
+
+impl Statistics {
     pub(super) fn current_reading(&self) -> Reading {
         let calls = self.activity.lock().call_count();
-        take_reading(&self.node, calls)
+        take_reading(self.context.node(), calls)
     }
 
-    pub(in crate::calls) fn local_trends(&self) -> TrendsReport {
+    pub(super) fn local_trends(&self) -> TrendsReport {
         let now = self.current_reading();
         self.trends.lock().report(&now)
     }
@@ -29,15 +32,15 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::TrendsResponse> {
-        self.authenticate_without_leader(&client, time).await?;
+        self.context.authenticate_without_leader(&client, time).await?;
         let local = self.local_trends();
-        let (mut reports, missing_nodes) = self.collect_reports(peer_queries::TRENDS).await;
+        let (mut reports, missing_nodes) = self.context.collect_reports(QUERY).await;
         reports.insert(0, local);
         Ok(v1::TrendsResponse { step_ms: STEP_MS, points: trends::merge(&reports), missing_nodes })
     }
 }
 
-pub(in crate::calls) fn take_reading(node: &Node, calls: u64) -> Reading {
+pub(super) fn take_reading(node: &Node, calls: u64) -> Reading {
     let unix_ms = node.unix_ms();
     let state = node.state();
     Reading {

@@ -16,7 +16,7 @@ use super::operations::{self, finish_acquire};
 use super::response_queue::{PendingResponse, ResponseQueue, encoded_len_upper_bound, error_body};
 use super::watches::{StreamWatches, WatchUpdate};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::{CallTimer, CallTiming};
 use crate::calls::locks::{CancelGuard, PendingRelease};
 use crate::calls::statistics::CountedCall;
@@ -51,7 +51,7 @@ impl Adapter for StreamAdapter {
     type Command = SingleCommandOperation;
     type Output = PendingResponse;
 
-    fn new(calls: &Arc<CallHandler>) -> Self {
+    fn new(calls: &Arc<Calls>) -> Self {
         let responses = ResponseQueue::new(Arc::clone(calls));
         Self { responses, watches: StreamWatches::default(), in_flight_ids: HashSet::default() }
     }
@@ -79,7 +79,7 @@ impl Adapter for StreamAdapter {
         // Retries get twice the limit, because the wait that a retry supersedes is still counted if it arrived on this
         // stream.
         let is_later_attempt = matches!(&request, Request::Acquire(acquire) if acquire.attempt > 1);
-        let options = multiplexer.calls.options();
+        let options = multiplexer.calls.context.options();
         let max = options.stream_waits_max;
         if may_wait && multiplexer.wait_count() >= if is_later_attempt { 2 * max } else { max } {
             return self.reject(id, &CallError::LimitReached { limit: "stream_waits_max", max });
@@ -98,7 +98,7 @@ impl Adapter for StreamAdapter {
         let timer = CallTimer::with_start_time(time.started_at(), Api::Connect, operations::metric_label(&request));
         match request {
             Request::Acquire(message) => self.start_acquire(multiplexer, id, timer, message, time),
-            Request::Release(message) => match multiplexer.calls.validate_release(message, &multiplexer.client) {
+            Request::Release(message) => match multiplexer.calls.locks.validate_release(message, &multiplexer.client) {
                 Ok((release, pending)) => {
                     let command = SingleCommandOperation { id, timer, kind: CommandKind::Release(pending) };
                     multiplexer.submit_release(command, Operation::Release(release), time);
@@ -119,13 +119,18 @@ impl Adapter for StreamAdapter {
         match kind {
             CommandKind::Acquire(guard, counted) => {
                 let outcome = submitted.and_then(SubmitOutcome::into_certain);
-                let acquired = calls.response_for_outcome(outcome, guard, &counted, client);
+                let acquired = calls.locks.response_for_outcome(outcome, guard, &counted, client);
                 self.responses.push(finish_acquire(id, timer, client, acquired));
             }
             CommandKind::Release(pending) if PendingRelease::lacks_loss_reason(&submitted) => {
                 let (calls, client) = (Arc::clone(calls), *client);
                 let future = async move {
-                    finish_release(id, timer, &client, calls.release_response_with_reasons(pending, submitted).await)
+                    finish_release(
+                        id,
+                        timer,
+                        &client,
+                        calls.locks.release_response_with_reasons(pending, submitted).await,
+                    )
                 };
                 multiplexer.push_future(false, Box::pin(future));
             }
@@ -176,7 +181,7 @@ impl StreamAdapter {
         time: CallTiming,
     ) {
         let may_wait = message.wait_ms.is_some();
-        let validated = match multiplexer.calls.validate_acquire(message, &multiplexer.client) {
+        let validated = match multiplexer.calls.locks.validate_acquire(message, &multiplexer.client) {
             Ok(validated) => validated,
             Err(error) => return self.fail_operation(id, timer, &multiplexer.client, &error),
         };
@@ -186,8 +191,9 @@ impl StreamAdapter {
             return multiplexer.submit(command, Operation::Acquire(validated.acquire), time);
         }
         let (calls, client) = (Arc::clone(&multiplexer.calls), multiplexer.client);
-        let future =
-            async move { finish_acquire(id, timer, &client, calls.submit_acquire(validated, time, client).await) };
+        let future = async move {
+            finish_acquire(id, timer, &client, calls.locks.submit_acquire(validated, time, client).await)
+        };
         multiplexer.push_future(may_wait, Box::pin(future));
     }
 

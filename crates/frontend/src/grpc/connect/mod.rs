@@ -28,7 +28,7 @@ use tonic::Status;
 
 use crate::accept::call_limits::CallPermit;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 
 /// Capacity of the channel from the stream task to the connection.
 const QUEUED_MESSAGES_MAX: usize = 1;
@@ -38,7 +38,7 @@ pub(crate) type ResponseStream = ReceiverStream<Result<v1::ConnectResponse, Stat
 /// Spawns a task that serves one stream until it ends, fails, or `stop` is canceled. The task holds the permit until
 /// then.
 pub(crate) fn serve_stream(
-    calls: Arc<CallHandler>,
+    calls: Arc<Calls>,
     requests: impl Stream<Item = Result<v1::ConnectRequest, Status>> + Send + Unpin + 'static,
     client: ClientContext,
     permit: CallPermit,

@@ -5,7 +5,7 @@ use leasehold_proto::v1::operation::Operation as Request;
 
 use super::response_queue::PendingResponse;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::{CallTimer, CallTiming};
 use crate::calls::locks::{GuardedResponse, acquire_call_label};
 use crate::error::CallError;
@@ -35,7 +35,7 @@ pub(super) fn metric_label(request: &Request) -> &'static str {
 
 /// Executes any operation other than an acquire, a release or a watch.
 pub(super) async fn execute(
-    calls: &CallHandler,
+    calls: &Calls,
     id: u64,
     call: CallTimer,
     request: Request,
@@ -48,17 +48,21 @@ pub(super) async fn execute(
         _ => false,
     };
     let body = match request {
-        Request::Cancel(message) => calls.cancel_acquire(message, time, client).await.map(Body::Cancel),
-        Request::Renew(message) => calls.renew(message, time, client).await.map(Body::Renew),
-        Request::CloseLease(message) => calls.close_lease(message, time, client).await.map(Body::CloseLease),
-        Request::Get(message) => calls.get(message, time, client).await.map(Body::Get),
-        Request::List(message) => calls.list(message, time, client).await.map(Body::List),
-        Request::OpenSession(message) => calls.open_session(message, time, client).await.map(Body::OpenSession),
-        Request::SetValue(message) => calls.set_value(message, time, client).await.map(Body::SetValue),
-        Request::ForceRelease(message) => calls.force_release(message, time, client).await.map(Body::ForceRelease),
-        Request::CheckToken(message) => calls.check_token(message, time, client).await.map(Body::CheckToken),
-        Request::GetSession(message) => calls.get_session(message, time, client).await.map(Body::GetSession),
-        Request::ListSessions(message) => calls.list_sessions(message, time, client).await.map(Body::ListSessions),
+        Request::Cancel(message) => calls.locks.cancel_acquire(message, time, client).await.map(Body::Cancel),
+        Request::Renew(message) => calls.locks.renew(message, time, client).await.map(Body::Renew),
+        Request::CloseLease(message) => calls.locks.close_lease(message, time, client).await.map(Body::CloseLease),
+        Request::Get(message) => calls.reads.get(message, time, client).await.map(Body::Get),
+        Request::List(message) => calls.reads.list(message, time, client).await.map(Body::List),
+        Request::OpenSession(message) => calls.locks.open_session(message, time, client).await.map(Body::OpenSession),
+        Request::SetValue(message) => calls.locks.set_value(message, time, client).await.map(Body::SetValue),
+        Request::ForceRelease(message) => {
+            calls.locks.force_release(message, time, client).await.map(Body::ForceRelease)
+        }
+        Request::CheckToken(message) => calls.reads.check_token(message, time, client).await.map(Body::CheckToken),
+        Request::GetSession(message) => calls.reads.get_session(message, time, client).await.map(Body::GetSession),
+        Request::ListSessions(message) => {
+            calls.reads.list_sessions(message, time, client).await.map(Body::ListSessions)
+        }
         Request::Acquire(_) | Request::Release(_) | Request::Watch(_) | Request::StopWatch(_) => {
             unreachable!("the adapter handles these itself")
         }

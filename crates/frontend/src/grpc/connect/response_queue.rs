@@ -10,7 +10,7 @@ use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::answer::Answer as Body;
 use prost::Message;
 
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::locks::CancelGuard;
 use crate::error::{CallError, status};
 use crate::multiplexer::FAIR_SHARE_BYTES;
@@ -54,14 +54,14 @@ impl PendingResponse {
 
 /// The unsent responses of one stream, in send order.
 pub(super) struct ResponseQueue {
-    calls: Arc<CallHandler>,
+    calls: Arc<Calls>,
     responses: VecDeque<PendingResponse>,
     /// Estimated memory use of the large responses in the queue.
     accounted_bytes: usize,
 }
 
 impl ResponseQueue {
-    pub(super) fn new(calls: Arc<CallHandler>) -> Self {
+    pub(super) fn new(calls: Arc<Calls>) -> Self {
         Self { calls, responses: VecDeque::new(), accounted_bytes: 0 }
     }
 
@@ -79,7 +79,11 @@ impl ResponseQueue {
             match self.check_byte_limits() {
                 Ok(()) => {
                     self.accounted_bytes += response.accounted_bytes;
-                    self.calls.unread_response_bytes.fetch_add(response.accounted_bytes, Ordering::Relaxed);
+                    self.calls
+                        .context
+                        .quotas()
+                        .unread_response_bytes
+                        .fetch_add(response.accounted_bytes, Ordering::Relaxed);
                 }
                 Err(limit_error) => {
                     // The renewal was applied, so the error must not imply that it had no effect.
@@ -99,13 +103,13 @@ impl ResponseQueue {
     }
 
     fn check_byte_limits(&self) -> Result<(), CallError> {
-        let options = self.calls.options();
+        let options = self.calls.context.options();
         let (stream_max, node_max) = (options.stream_unread_bytes_max, options.unread_bytes_max);
         if self.accounted_bytes >= stream_max {
             return Err(CallError::LimitReached { limit: "stream_unread_bytes_max", max: stream_max });
         }
         if self.accounted_bytes >= FAIR_SHARE_BYTES
-            && self.calls.unread_response_bytes.load(Ordering::Relaxed) >= node_max
+            && self.calls.context.quotas().unread_response_bytes.load(Ordering::Relaxed) >= node_max
         {
             return Err(CallError::LimitReached { limit: "unread_bytes_max", max: node_max });
         }
@@ -115,7 +119,7 @@ impl ResponseQueue {
     fn release_bytes(&mut self, bytes: usize) {
         if bytes > 0 {
             self.accounted_bytes -= bytes;
-            self.calls.unread_response_bytes.fetch_sub(bytes, Ordering::Relaxed);
+            self.calls.context.quotas().unread_response_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
     }
 }

@@ -14,7 +14,7 @@ use tonic::Status;
 use super::adapter::StreamAdapter;
 use crate::accept::call_limits::{CallPermit, REQUEST_BYTES_MAX};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::error::{CallError, status};
 use crate::multiplexer::{Adapter, Multiplexer, Results};
 
@@ -23,7 +23,7 @@ use crate::multiplexer::{Adapter, Multiplexer, Results};
 const MESSAGE_OPERATIONS_MAX: usize = 16_384;
 
 pub(super) async fn serve(
-    calls: Arc<CallHandler>,
+    calls: Arc<Calls>,
     client: ClientContext,
     permit: CallPermit,
     requests: impl Stream<Item = Result<v1::ConnectRequest, Status>> + Unpin,
@@ -57,7 +57,7 @@ async fn run(
             biased;
             () = &mut disconnected => return,
             permit = sender.reserve(), if adapter.has_unsent() => match permit {
-                Ok(permit) => permit.send(Ok(adapter.next_message(multiplexer.calls.is_leader()))),
+                Ok(permit) => permit.send(Ok(adapter.next_message(multiplexer.calls.context.is_leader()))),
                 Err(_) => return,
             },
             results = multiplexer.wait_for_results(), if !multiplexer.is_idle() => {

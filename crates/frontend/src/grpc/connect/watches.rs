@@ -12,7 +12,7 @@ use leasehold_proto::v1;
 use tokio_util::sync::CancellationToken;
 
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::CallTiming;
 use crate::calls::reads::AuthorizedWatch;
 use crate::error::CallError;
@@ -63,7 +63,7 @@ impl StreamWatches {
     pub(super) fn start(
         &mut self,
         id: u64,
-        calls: Arc<CallHandler>,
+        calls: Arc<Calls>,
         message: v1::WatchRequest,
         time: CallTiming,
         client: ClientContext,
@@ -71,7 +71,7 @@ impl StreamWatches {
         let stop = CancellationToken::new();
         self.stop_tokens.insert(id, stop.clone());
         self.push_update_future(stop, async move {
-            match calls.watch(message, time, client).await {
+            match calls.reads.watch(message, time, client).await {
                 Ok(watcher) => next_update(id, watcher).await,
                 Err(error) => {
                     client.audit_if_denied(&error, "watch");

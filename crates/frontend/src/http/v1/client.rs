@@ -8,7 +8,7 @@ use subtle::{Choice, ConstantTimeEq};
 use crate::accept::connections::Peer;
 use crate::accept::streaming::StreamingFlag;
 use crate::auth::{ClientContext, bearer_token, has_token_prefix, principal_for_token};
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::metrics::Api;
 
 pub(crate) struct HttpClient {
@@ -20,15 +20,15 @@ pub(crate) struct HttpClient {
 }
 
 impl HttpClient {
-    pub(crate) fn authenticate(peer: Peer, headers: &HeaderMap, calls: &CallHandler) -> Self {
+    pub(crate) fn authenticate(peer: Peer, headers: &HeaderMap, calls: &Calls) -> Self {
         let authorization = headers.get(AUTHORIZATION).map(|value| value.as_bytes());
         // Some clients omit the `Bearer` scheme.
         let bare_token = || authorization.filter(|token| has_token_prefix(token));
         let token = authorization.and_then(bearer_token).or_else(bare_token);
-        let password = calls.options().console_password.as_ref();
+        let password = calls.context.options().console_password.as_ref();
         let has_console_password =
             token.zip(password).is_some_and(|(presented, password)| password_matches(password, presented));
-        let state = calls.node().state();
+        let state = calls.context.state();
         let token = token.filter(|_| !has_console_password || state.is_token_required());
         let principal = token.and_then(|token| principal_for_token(token, &state));
         let identity = ClientContext::new(Api::Http, Some(peer.address), principal);

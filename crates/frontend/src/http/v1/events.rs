@@ -33,8 +33,8 @@ impl RequestHandler<'_> {
         let message = parse_watch_request(&mut fields)?;
         let wait = Duration::from_millis(fields.take_u64("wait_ms")?.unwrap_or_default());
         fields.finish()?;
-        let _permit = self.limiter.try_acquire(self.calls.quota_class(self.client.identity.principal))?;
-        let (events, revision) = self.calls.poll_watch(message, wait, self.timing, self.client.identity).await?;
+        let _permit = self.limiter.try_acquire(self.calls.context.quota_class(self.client.identity.principal))?;
+        let (events, revision) = self.calls.reads.poll_watch(message, wait, self.timing, self.client.identity).await?;
         let events = events.iter().map(Into::into).collect();
         Ok(LabeledResponse::ok(&EventsJson { events, revision: RevisionText(revision).to_string() }))
     }
@@ -43,8 +43,8 @@ impl RequestHandler<'_> {
     pub(super) async fn stream_events(&self, mut fields: JsonFields) -> EndpointResult {
         let message = parse_watch_request(&mut fields)?;
         fields.finish()?;
-        let permit = self.limiter.try_acquire(self.calls.quota_class(self.client.identity.principal))?;
-        let watch = self.calls.watch(message, self.timing, self.client.identity).await?;
+        let permit = self.limiter.try_acquire(self.calls.context.quota_class(self.client.identity.principal))?;
+        let watch = self.calls.reads.watch(message, self.timing, self.client.identity).await?;
         let guards = (permit, self.client.streaming_flag.begin());
         let events = stream::unfold(Some((watch, Arc::clone(self.event_cache), guards)), |state| async {
             let (mut watch, cache, guards) = state?;

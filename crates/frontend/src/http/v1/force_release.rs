@@ -21,7 +21,7 @@ impl RequestHandler<'_> {
         fields.finish()?;
         let operator = self.authorize_operator(&message.namespace).await;
         let operator = operator.map_err(|error| error.with_lock(Some(&message.name)))?;
-        let ended = self.calls.force_release(message, self.timing, operator).await?;
+        let ended = self.calls.locks.force_release(message, self.timing, operator).await?;
         Ok(LabeledResponse::ok(&ForceReleaseJson::new(ended.released, ended.reason())))
     }
 
@@ -30,7 +30,7 @@ impl RequestHandler<'_> {
         fields.finish()?;
         let namespace = self.session_namespace(validate::session_id("session", &lease)?).await?;
         let operator = self.authorize_operator(&namespace).await?;
-        let closed = self.calls.close_lease(v1::CloseLeaseRequest { lease }, self.timing, operator).await?;
+        let closed = self.calls.locks.close_lease(v1::CloseLeaseRequest { lease }, self.timing, operator).await?;
         Ok(LabeledResponse::ok(&CloseSessionJson { closed: closed.closed, grants_ended: closed.grants_ended }))
     }
 
@@ -39,7 +39,7 @@ impl RequestHandler<'_> {
     async fn authorize_operator(&self, namespace: &str) -> Result<ClientContext, CallError> {
         let Self { calls, client, .. } = self;
         let check = || {
-            let state = calls.node().state();
+            let state = calls.context.state();
             match client.identity.principal {
                 // A state that has not caught up with the log may be below this level, and accept any token.
                 Some(_) if state.level() >= LEVEL_ACCESS => client.identity.check_role(&state, Role::Admin, namespace),
@@ -49,15 +49,15 @@ impl RequestHandler<'_> {
         };
         if client.identity.principal.is_some() && check().is_err() {
             // This node may not have applied the token's creation yet.
-            calls.read_barrier(self.timing).await?;
+            calls.context.read_barrier(self.timing).await?;
         }
         check().map(|()| ClientContext { is_console_operator: client.has_console_password, ..client.identity })
     }
 
     /// Returns the namespace of a session, or an empty string if the session is not open.
     async fn session_namespace(&self, session: LeaseId) -> Result<String, CallError> {
-        self.calls.read_barrier(self.timing).await?;
-        let found = self.calls.node().state().get_session(session);
+        self.calls.context.read_barrier(self.timing).await?;
+        let found = self.calls.context.state().get_session(session);
         Ok(found.map(|session| session.namespace).unwrap_or_default())
     }
 }

@@ -63,15 +63,17 @@ impl RequestHandler<'_> {
         let message = parse_hold_request(fields)?;
         // A holder's renewal does not count against the limit on long-lived requests.
         let is_waiter = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
-        let acquire_permit = || self.limiter.try_acquire(self.calls.quota_class(self.client.identity.principal));
+        let acquire_permit =
+            || self.limiter.try_acquire(self.calls.context.quota_class(self.client.identity.principal));
         let _permit = is_waiter.then(acquire_permit).transpose()?;
-        let state = self.calls.hold(message, self.timing, self.client.identity).await?.state;
+        let state = self.calls.locks.hold(message, self.timing, self.client.identity).await?.state;
         let state = state.unwrap_or_else(|| State::Lost(v1::HoldLost::default()));
         Ok(LabeledResponse { result_label: result_label(&state), ..LabeledResponse::ok(&HoldJson::from(&state)) })
     }
 
     pub(super) async fn release(&self, fields: JsonFields) -> EndpointResult {
-        let ended = self.calls.end_hold(parse_end_hold_request(fields)?, self.timing, self.client.identity).await?;
+        let ended =
+            self.calls.locks.end_hold(parse_end_hold_request(fields)?, self.timing, self.client.identity).await?;
         Ok(LabeledResponse::ok(&ReleaseJson::from(ended)))
     }
 }

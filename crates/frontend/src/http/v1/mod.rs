@@ -34,7 +34,7 @@ use self::event_cache::EventCache;
 use self::fields::JsonFields;
 use self::long_lived::LongRequestLimiter;
 use crate::accept::connections::Peer;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::{CallTimer, CallTiming};
 use crate::metrics::Api;
 
@@ -86,14 +86,14 @@ enum Endpoint {
 
 /// State shared by all requests.
 struct HttpApiState {
-    calls: Arc<CallHandler>,
+    calls: Arc<Calls>,
     limiter: LongRequestLimiter,
     event_cache: Arc<EventCache>,
 }
 
 /// The context of one request, with a method for each endpoint.
 struct RequestHandler<'a> {
-    calls: &'a Arc<CallHandler>,
+    calls: &'a Arc<Calls>,
     limiter: &'a LongRequestLimiter,
     event_cache: &'a Arc<EventCache>,
     timing: CallTiming,
@@ -123,8 +123,8 @@ fn json_response<T: Serialize>(status: StatusCode, value: &T) -> Response {
 }
 
 /// Builds the routes under `/v1/`.
-pub(crate) fn routes(calls: Arc<CallHandler>) -> Router {
-    let limiter = LongRequestLimiter::new(calls.options().connections_max);
+pub(crate) fn routes(calls: Arc<Calls>) -> Router {
+    let limiter = LongRequestLimiter::new(calls.context.options().connections_max);
     Router::new()
         .route("/v1/", any(serve))
         .route("/v1/{*call}", any(serve))
@@ -158,7 +158,7 @@ impl HttpApiState {
         if endpoint != Endpoint::ClusterStatus {
             client.identity.count_if_anonymous();
         }
-        let fields = body::read(request, deadline_after(self.calls.options().default_timeout)).await;
+        let fields = body::read(request, deadline_after(self.calls.context.options().default_timeout)).await;
         let may_wait = fields.as_ref().is_ok_and(|fields| match endpoint {
             Endpoint::Lock => mutex::may_wait(fields),
             _ => fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0),
@@ -178,7 +178,7 @@ impl HttpApiState {
     }
 
     async fn dispatch(&self, endpoint: Endpoint, fields: JsonFields, client: &HttpClient) -> EndpointResult {
-        let timing = CallTiming::start(None, self.calls.options());
+        let timing = CallTiming::start(None, self.calls.context.options());
         let Self { calls, limiter, event_cache } = self;
         let handler = RequestHandler { calls, limiter, event_cache, timing, client };
         // This future is moved several times per request, so the rare and large calls are boxed to keep it small.

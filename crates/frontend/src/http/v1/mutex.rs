@@ -47,7 +47,7 @@ impl RequestHandler<'_> {
             None
         } else {
             Some((
-                self.limiter.try_acquire(self.calls.quota_class(client.principal))?,
+                self.limiter.try_acquire(self.calls.context.quota_class(client.principal))?,
                 self.client.streaming_flag.begin(),
             ))
         };
@@ -55,7 +55,7 @@ impl RequestHandler<'_> {
         let wait_end = wait_ms.map(|ms| arrived_at + Duration::from_millis(ms.min(u32::MAX.into())));
         let options = LockOptions { arrived_at, wait_end, deadline: None, is_retry: false };
         let v1::MutexLockResponse { handle, fencing_token, renew_after_ms, valid_for_ms } =
-            self.calls.lock_mutex(message, options, client).await?;
+            self.calls.locks.lock_mutex(message, options, client).await?;
         let fencing_token = fencing_token.to_string();
         Ok(LabeledResponse::ok(&LockedJson { handle, fencing_token, renew_after_ms, valid_for_ms }))
     }
@@ -63,13 +63,13 @@ impl RequestHandler<'_> {
     pub(super) async fn renew_mutex(&self, fields: JsonFields) -> EndpointResult {
         let message = v1::MutexRenewRequest { handle: parse_handle(fields)? };
         let v1::MutexRenewResponse { renew_after_ms, valid_for_ms } =
-            self.calls.renew_mutex(message, self.timing, self.client.identity).await?;
+            self.calls.locks.renew_mutex(message, self.timing, self.client.identity).await?;
         Ok(LabeledResponse::ok(&RenewedJson { renew_after_ms, valid_for_ms }))
     }
 
     pub(super) async fn unlock_mutex(&self, fields: JsonFields) -> EndpointResult {
         let message = v1::MutexUnlockRequest { handle: parse_handle(fields)? };
-        self.calls.unlock_mutex(message, self.timing, self.client.identity).await?;
+        self.calls.locks.unlock_mutex(message, self.timing, self.client.identity).await?;
         Ok(LabeledResponse::ok(&UnlockedJson {}))
     }
 }

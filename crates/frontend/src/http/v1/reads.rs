@@ -55,7 +55,7 @@ impl RequestHandler<'_> {
             stale: false,
         };
         fields.finish()?;
-        let page = self.calls.list(message, self.timing, self.client.identity).await?;
+        let page = self.calls.reads.list(message, self.timing, self.client.identity).await?;
         respond_with(page, |page| {
             let locks = page.locks.iter().map(Into::into).collect();
             LabeledResponse::ok(&LocksJson { locks, next_page_token: non_empty(&page.next_page_token) })
@@ -66,8 +66,11 @@ impl RequestHandler<'_> {
     pub(super) async fn get_lock(&self, mut fields: JsonFields) -> EndpointResult {
         let (namespace, name) = (fields.take_string("namespace")?, fields.take_string("name")?);
         fields.finish()?;
-        let found =
-            self.calls.get(v1::GetRequest { namespace, name, stale: false }, self.timing, self.client.identity).await?;
+        let found = self
+            .calls
+            .reads
+            .get(v1::GetRequest { namespace, name, stale: false }, self.timing, self.client.identity)
+            .await?;
         respond_with(found.lock.unwrap_or_default(), |lock| LabeledResponse::ok(&LockJson::from(lock))).await
     }
 
@@ -77,6 +80,7 @@ impl RequestHandler<'_> {
         fields.finish()?;
         let history = self
             .calls
+            .reads
             .history(v1::HistoryRequest { namespace, name, limit }, self.timing, self.client.identity)
             .await?;
         respond_with(history, |history| LabeledResponse::ok(&HistoryJson::from(history))).await
@@ -86,20 +90,20 @@ impl RequestHandler<'_> {
         let message =
             v1::ListTrackedRequest { namespace: fields.take_string("namespace")?, runs: fields.take_u32("runs")? };
         fields.finish()?;
-        let tracked = self.calls.list_tracked(message, self.timing, self.client.identity).await?;
+        let tracked = self.calls.statistics.list_tracked(message, self.timing, self.client.identity).await?;
         respond_with(tracked, |tracked| LabeledResponse::ok(&TrackedJson::from(tracked))).await
     }
 
     pub(super) async fn top(&self, mut fields: JsonFields) -> EndpointResult {
         let message = v1::TopRequest { namespace: fields.take_string("namespace")?, limit: fields.take_u32("limit")? };
         fields.finish()?;
-        let top = self.calls.top(message, self.timing, self.client.identity).await?;
+        let top = self.calls.statistics.top(message, self.timing, self.client.identity).await?;
         respond_with(top, |top| LabeledResponse::ok(&TopJson::from(top))).await
     }
 
     pub(super) async fn trends(&self, fields: JsonFields) -> EndpointResult {
         fields.finish()?;
-        let trends = self.calls.trends(v1::TrendsRequest {}, self.timing, self.client.identity).await?;
+        let trends = self.calls.statistics.trends(v1::TrendsRequest {}, self.timing, self.client.identity).await?;
         respond_with(trends, |trends| LabeledResponse::ok(&TrendsJson::from(trends))).await
     }
 
@@ -111,7 +115,7 @@ impl RequestHandler<'_> {
             stale: false,
         };
         fields.finish()?;
-        let page = self.calls.list_sessions(message, self.timing, self.client.identity).await?;
+        let page = self.calls.reads.list_sessions(message, self.timing, self.client.identity).await?;
         respond_with(page, |page| {
             let sessions = page.sessions.iter().map(Into::into).collect();
             LabeledResponse::ok(&SessionsJson { sessions, next_page_token: non_empty(&page.next_page_token) })
@@ -121,24 +125,25 @@ impl RequestHandler<'_> {
 
     pub(super) async fn cluster_status(&self, fields: JsonFields) -> EndpointResult {
         fields.finish()?;
-        if self.client.identity.principal.is_some() && self.calls.authorize_status(&self.client.identity).is_err() {
+        if self.client.identity.principal.is_some() && self.calls.admin.authorize_status(&self.client.identity).is_err()
+        {
             // This node may not have applied the token's creation yet.
-            self.calls.read_barrier(self.timing).await?;
+            self.calls.context.read_barrier(self.timing).await?;
         }
-        self.calls.authorize_status(&self.client.identity)?;
-        let status = self.calls.status_with_redis_rejections(&self.client.identity).await;
+        self.calls.admin.authorize_status(&self.client.identity)?;
+        let status = self.calls.admin.status_with_api_reports(&self.client.identity).await;
         let console = self.console_json(status.node_id);
         Ok(LabeledResponse::ok(&ClusterJson { status: StatusJson::from(&status), console }))
     }
 
     fn console_json(&self, node_id: u64) -> ConsoleJson {
-        let state = self.calls.node().state();
+        let state = self.calls.context.state();
         let has_admin_token = state.access_entries().any(|entry| entry.role == Role::Admin && !entry.tokens.is_empty());
         ConsoleJson {
             node_id,
             principal: self.client.identity.principal.map(|principal| state.principal_name(&principal).to_owned()),
             requires_tokens: state.is_token_required(),
-            has_password: self.calls.options().console_password.is_some(),
+            has_password: self.calls.context.options().console_password.is_some(),
             has_admin_token,
         }
     }

@@ -25,10 +25,10 @@ impl RedisClient {
     ) -> Result<CommandResponse> {
         self.rejected_database = Some(database);
         // StackExchange.Redis repeats `SELECT` after every script, so that must not cost a read barrier.
-        let is_selected = database == account.database && account.has_current_mapping(&server.calls);
+        let is_selected = database == account.database && account.has_current_mapping(&server.call_context);
         if !is_selected {
             if can_be_mapped(database)
-                && let Err(error) = server.calls.read_barrier(self.call_timing(server)).await
+                && let Err(error) = server.call_context.read_barrier(self.call_timing(server)).await
             {
                 // A client that ignores the error would otherwise keep a connection that rejects all key commands.
                 return Ok(CommandResponse {
@@ -36,7 +36,7 @@ impl RedisClient {
                     ..CommandError::from(error).to_reply(false).into()
                 });
             }
-            let selected = account.with_database(&server.calls, database).ok_or_else(|| {
+            let selected = account.with_database(&server.call_context, database).ok_or_else(|| {
                 let problem = format!("DB index is out of range: {}", explain_rejection(database));
                 if can_be_mapped(database) {
                     CommandRejection::new(REJECTION_KIND, problem)
@@ -53,7 +53,7 @@ impl RedisClient {
     /// Switches to a newly authenticated account. The selected database is kept if the account may use its namespace.
     pub(super) fn change_credential(&mut self, server: &RedisServer, mut account: Arc<Account>) {
         if let Some(previous) = self.account.as_ref().filter(|previous| previous.database != 0) {
-            match account.with_database(&server.calls, previous.database) {
+            match account.with_database(&server.call_context, previous.database) {
                 Some(selected) if selected.namespace == previous.namespace => account = Arc::new(selected),
                 _ => self.rejected_database = self.rejected_database.or(Some(previous.database)),
             }
@@ -100,7 +100,7 @@ impl RedisClient {
 
 /// Rejects a command if its database has been unmapped or remapped since `SELECT`.
 pub(super) fn check_mapping(server: &RedisServer, account: &Account) -> Result<()> {
-    if account.has_current_mapping(&server.calls) {
+    if account.has_current_mapping(&server.call_context) {
         return Ok(());
     }
     let Account { database, namespace, .. } = account;
@@ -114,10 +114,10 @@ pub(super) fn check_mapping(server: &RedisServer, account: &Account) -> Result<(
 /// Repeats [`check_mapping`] once this node has applied an acquire, because it may have been lagging at the first
 /// check. From then on, the new lease prevents the mapping from being removed (M112).
 pub(super) async fn confirm_mapping(context: &CommandContext<'_>) -> Result<()> {
-    let calls = &context.server.calls;
-    calls.node().wait_for_own_writes(context.timing.deadline()).await;
-    if calls.node().has_unapplied_writes() {
-        calls.read_barrier(context.timing).await?;
+    let call_context = &context.server.call_context;
+    call_context.node().wait_for_own_writes(context.timing.deadline()).await;
+    if call_context.node().has_unapplied_writes() {
+        call_context.read_barrier(context.timing).await?;
     }
     check_mapping(context.server, context.account)
 }

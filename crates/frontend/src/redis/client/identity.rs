@@ -50,7 +50,7 @@ impl RedisClient {
         if by_password.is_some() && !requires_token(server, password) {
             return by_password;
         }
-        find_account_by_token(&server.calls, password, self.call_timing(server)).await
+        find_account_by_token(&server.call_context, password, self.call_timing(server)).await
     }
 
     pub(super) async fn handle_auth(&mut self, server: &RedisServer, user: Option<&[u8]>, password: &[u8]) -> Reply {
@@ -111,6 +111,6 @@ fn wrong_password_reply() -> Reply {
 /// accepts any password. The exceptions are a password that looks like a token, because that token may have been
 /// revoked, and a cluster that requires tokens.
 fn requires_token(server: &RedisServer, password: &[u8]) -> bool {
-    let is_required = || server.calls.node().state().is_token_required();
+    let is_required = || server.call_context.state().is_token_required();
     server.accounts.default_account().is_some() && (has_token_prefix(password) || is_required())
 }

@@ -75,15 +75,7 @@ impl RedisClient {
         let [client_name, library] =
             [&self.name, &self.library_name].map(|name| std::str::from_utf8(name).unwrap_or_default());
         let (namespace, peer, command) = (account.namespace.as_str(), self.peer, &command.to_ascii_uppercase());
-        server.calls.record_redis_rejection(RedisRejection {
-            namespace,
-            client_name,
-            library,
-            peer,
-            kind,
-            command,
-            message,
-        });
+        server.rejections.record(RedisRejection { namespace, client_name, library, peer, kind, command, message });
     }
 }
 

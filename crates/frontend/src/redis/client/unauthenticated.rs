@@ -33,7 +33,7 @@ pub(super) fn is_allowed_without_auth(command: &Command, port_kind: PortKind) ->
 
 impl RedisClient {
     pub(in crate::redis) fn quota_class(&self, server: &RedisServer) -> QuotaClass {
-        self.account.as_ref().map_or(QuotaClass::Unauthenticated, |account| account.quota_class(&server.calls))
+        self.account.as_ref().map_or(QuotaClass::Unauthenticated, |account| account.quota_class(&server.call_context))
     }
 
     /// Stores the client's quota class in its connection slot, where the listener can see it. Returns whether the
@@ -47,7 +47,7 @@ impl RedisClient {
     /// Delays an unauthenticated command according to the node's rate limit.
     pub(super) async fn throttle_unauthenticated(&self, server: &RedisServer) {
         if self.slot.add_unauthenticated_requests(1) > UNTHROTTLED_COMMANDS {
-            server.calls.reserve_unauthenticated(1).wait().await;
+            server.call_context.reserve_unauthenticated(1).wait().await;
         }
     }
 
@@ -72,7 +72,7 @@ impl RedisClient {
             | Command::Client(_)
             | Command::CommandTable(_) => {
                 is_allowed_without_auth(command, self.port_kind)
-                    || server.calls.node().state().anonymous_lease_count() > 0
+                    || server.call_context.state().anonymous_lease_count() > 0
             }
             _ => is_allowed_without_auth(command, self.port_kind),
         };

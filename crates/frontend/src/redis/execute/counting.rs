@@ -6,6 +6,7 @@ use leasehold_state_machine::{Role, StateMachine};
 use super::{CommandContext, Program};
 use crate::calls::statistics::CountedCall;
 use crate::error::CallResult;
+use crate::redis::server::RedisServer;
 
 pub(super) struct ProgramCounter<'a> {
     context: &'a CommandContext<'a>,
@@ -26,7 +27,7 @@ impl<'a> ProgramCounter<'a> {
     pub(super) fn count_once(&mut self, state: &StateMachine, role: Role) {
         if self.call.is_none() {
             let CommandContext { server, identity, account, .. } = self.context;
-            self.call = server.calls.count_call(state, identity, role, &account.namespace, self.locks());
+            self.call = server.statistics.count_call(state, identity, role, &account.namespace, self.locks());
         }
     }
 
@@ -36,8 +37,8 @@ impl<'a> ProgramCounter<'a> {
         if self.is_charged || self.call.is_none() {
             return Ok(true);
         }
-        let calls = &self.context.server.calls;
-        let charged = calls.charge_rate(&calls.node().state(), &self.context.identity);
+        let RedisServer { call_context, locks, statistics, .. } = self.context.server;
+        let charged = locks.charge_rate(&call_context.state(), &self.context.identity);
         match charged {
             Ok(()) => {
                 self.is_charged = true;
@@ -45,7 +46,7 @@ impl<'a> ProgramCounter<'a> {
             }
             Err(_) if !is_fresh => Ok(false),
             Err(error) => {
-                calls.count_rate_limited(&self.call, self.locks());
+                statistics.count_rate_limited(&self.call, self.locks());
                 Err(error)
             }
         }
@@ -53,7 +54,7 @@ impl<'a> ProgramCounter<'a> {
 
     pub(super) fn count_failed_try(&mut self, key: usize) -> CallResult<()> {
         self.admit_try_lock(true)?;
-        self.context.server.calls.count_failed_try(&self.call, &self.names[key]);
+        self.context.server.statistics.count_failed_try(&self.call, &self.names[key]);
         crate::grant_log::log_denial(&self.context.account.namespace, &self.names[key], &self.context.identity);
         Ok(())
     }

@@ -69,7 +69,7 @@ impl Execution<'_> {
             Effect::DeleteLatch { key } => {
                 let &CommandContext { account, identity, timing, .. } = self.context;
                 let latch = DeleteLatch { namespace: account.namespace.clone(), name: self.lock_names[*key].clone() };
-                Box::pin(self.server.calls.delete_latch(latch, timing, identity)).await?;
+                Box::pin(self.server.locks.delete_latch(latch, timing, identity)).await?;
                 EffectOutcome::Applied
             }
         };
@@ -94,7 +94,7 @@ impl Execution<'_> {
         let Effect::Extend { keys, ttl_ms: Effect::INFINITE_TTL_MS, unchecked_keys } = effect else {
             return Ok((Cow::Borrowed(effect), None));
         };
-        let limits = self.server.calls.limits(&self.context.account.namespace);
+        let limits = self.server.call_context.limits(&self.context.account.namespace);
         let (ttl_ms, waived) = policy::resolve_ttl(None, self.server.options(), &limits)?;
         let mut shortened = Vec::new();
         for key in unchecked_keys {
@@ -115,8 +115,8 @@ impl Execution<'_> {
         is_fresh: bool,
     ) -> Result<EffectOutcome> {
         let namespace = &self.context.account.namespace;
-        let calls = &self.server.calls;
-        let limits = calls.limits(namespace);
+        let locks = &self.server.locks;
+        let limits = self.server.call_context.limits(namespace);
         let (ttl_ms, waived) = match policy::resolve_ttl(ttl_ms, self.server.options(), &limits) {
             Err(_) if !is_fresh => return Ok(EffectOutcome::Conflict),
             ttl => ttl?,
@@ -146,12 +146,12 @@ impl Execution<'_> {
             ),
             other => other,
         };
-        let validated = calls.validate_acquire(request, &identity).map_err(add_hint)?;
+        let validated = locks.validate_acquire(request, &identity).map_err(add_hint)?;
         if !validated.is_admitted && !is_fresh {
             // On a lagging node, a re-entry looks like a new acquire.
             return Ok(EffectOutcome::Conflict);
         }
-        let (response, guard) = calls.submit_acquire(validated, timing, identity).await.map_err(add_hint)?.into_parts();
+        let (response, guard) = locks.submit_acquire(validated, timing, identity).await.map_err(add_hint)?.into_parts();
         match response.result {
             Some(AcquireResult::Granted(granted)) => {
                 if let Some(waived) = waived {
@@ -177,7 +177,7 @@ impl Execution<'_> {
         let held = |key: &usize| Ok(HeldLock { name: self.lock_names[*key].clone(), token: locks.holder(*key)?.token });
         let held = keys.iter().map(held).collect::<Result<Vec<_>>>()?;
         let &CommandContext { account, identity, timing, .. } = self.context;
-        Ok(to_effect_outcome(self.server.calls.release_if_current(&account.namespace, held, timing, identity).await?))
+        Ok(to_effect_outcome(self.server.locks.release_if_current(&account.namespace, held, timing, identity).await?))
     }
 
     async fn extend(&self, locks: &LockSnapshot, keys: &[usize], ttl: NewTtl, is_fresh: bool) -> Result<EffectOutcome> {
@@ -209,10 +209,10 @@ impl Execution<'_> {
             if !is_fresh {
                 return Ok(EffectOutcome::Conflict);
             }
-            let renewal = self.server.calls.renew_each(&holders, self.at_least_min_ttl(ttl_ms), timing, identity);
+            let renewal = self.server.locks.renew_each(&holders, self.at_least_min_ttl(ttl_ms), timing, identity);
             return Ok(to_effect_outcome(Box::pin(renewal).await?));
         }
-        Ok(to_effect_outcome(self.server.calls.renew_if_current(&holders, ttl, timing, identity).await?))
+        Ok(to_effect_outcome(self.server.locks.renew_if_current(&holders, ttl, timing, identity).await?))
     }
 
     /// A re-entry has no cancel guard: if its reply is lost, the client still holds the lock.
@@ -244,11 +244,11 @@ impl Execution<'_> {
                 ttl_ms,
             }),
         };
-        Ok(to_effect_outcome(self.server.calls.update_if_current(update, timing, identity).await?))
+        Ok(to_effect_outcome(self.server.locks.update_if_current(update, timing, identity).await?))
     }
 
     fn at_least_min_ttl(&self, ttl_ms: u64) -> u64 {
-        ttl_ms.max(self.server.calls.limits(&self.context.account.namespace).ttl_ms_min)
+        ttl_ms.max(self.server.call_context.limits(&self.context.account.namespace).ttl_ms_min)
     }
 
     /// Describes the client for the grant's metadata, which `leasehold get` displays.

@@ -69,7 +69,7 @@ impl<'a> Evaluator<'a> {
             environment: Environment { database: context.account.database, ..Environment::default() },
             is_fresh,
             is_expensive: false,
-            has_unapplied_writes: is_local_write && context.server.calls.node().has_unapplied_writes(),
+            has_unapplied_writes: is_local_write && context.server.call_context.node().has_unapplied_writes(),
             reserved: None,
         }
     }
@@ -88,11 +88,11 @@ impl<'a> Evaluator<'a> {
         if self.is_expensive {
             server.throttle_expensive_script(timing).await?;
         } else if self.is_fresh && std::mem::take(&mut self.has_unapplied_writes) {
-            Box::pin(server.calls.wait_for_own_writes(timing)).await;
+            Box::pin(server.call_context.wait_for_own_writes(timing)).await;
             self.is_fresh = false;
         }
-        let clock = if self.is_fresh { server.calls.read_barrier(timing).await? } else { None };
-        let state = server.calls.node().state();
+        let clock = if self.is_fresh { server.call_context.read_barrier(timing).await? } else { None };
+        let state = server.call_context.state();
         self.counter.count_once(&state, if self.program.is_read_only() { Role::Read } else { Role::Use });
         let locks = LockSnapshot::read(&state, &account.namespace, self.names, clock, self.reserved.as_deref());
         Ok((locks, self.context.check_open(&state)))
@@ -142,7 +142,7 @@ impl<'a> Evaluator<'a> {
             Retry::MayBeStale => self.is_fresh = true,
             Retry::OverBudget => self.is_expensive = true,
             Retry::NeedsWallClock => self.environment.arrival_unix_ms = Some(arrival_unix_ms(self.context)?),
-            Retry::UnappliedWrites => Box::pin(server.calls.wait_for_own_writes(timing)).await,
+            Retry::UnappliedWrites => Box::pin(server.call_context.wait_for_own_writes(timing)).await,
             Retry::Conflict { reserved } => (self.is_fresh, self.reserved) = (true, reserved),
         }
         Ok(())
@@ -198,7 +198,7 @@ fn reads_unmodified_keys(evaluation: &Evaluation) -> bool {
 
 /// Returns the Unix time at which the command arrived, unless this node's wall clock is known to be wrong.
 fn arrival_unix_ms(context: &CommandContext<'_>) -> Result<i64> {
-    let (unix_time, skew_ms) = context.server.calls.node().wall_clock();
+    let (unix_time, skew_ms) = context.server.call_context.node().wall_clock();
     if let Some(skew_ms) = skew_ms.map(i64::saturating_abs).filter(|skew_ms| *skew_ms > Environment::CLOCK_MARGIN_MS) {
         let problem = format!(
             "an absolute expiry time cannot be used, because this node's clock differs from the others by {skew_ms} \

@@ -11,8 +11,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::assignment::{NodeAddresses, SentinelClient, Topology};
-use crate::calls::CallHandler;
-use crate::calls::redis_assignments::AssignmentTable;
+use crate::calls::context::CallContext;
+use crate::calls::redis_assignments::{AssignmentTable, Assignments};
 
 /// The interval between polls while there are subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -37,7 +37,8 @@ const FAILING_DURATION_MAX: Duration = Duration::from_millis(400);
 
 /// This node's view of which nodes accept Redis clients.
 pub(in crate::redis) struct SentinelMonitor {
-    calls: Arc<CallHandler>,
+    call_context: Arc<CallContext>,
+    assignments: Arc<Assignments>,
     own_addresses: RedisAddresses,
     has_withdrawn: Mutex<bool>,
     /// The completion time of the last poll.
@@ -55,9 +56,21 @@ struct TrackedNode {
 }
 
 impl SentinelMonitor {
-    pub(in crate::redis) fn new(calls: Arc<CallHandler>, own_addresses: RedisAddresses) -> Arc<Self> {
+    pub(in crate::redis) fn new(
+        call_context: Arc<CallContext>,
+        assignments: Arc<Assignments>,
+        own_addresses: RedisAddresses,
+    ) -> Arc<Self> {
         let (has_withdrawn, last_poll_at, topology, poll_requested) = Default::default();
-        Arc::new(Self { calls, own_addresses, has_withdrawn, last_poll_at, topology, poll_requested })
+        Arc::new(Self {
+            call_context,
+            assignments,
+            own_addresses,
+            has_withdrawn,
+            last_poll_at,
+            topology,
+            poll_requested,
+        })
     }
 
     /// Advertises this node to Redis clients and polls the other nodes on demand. Runs until the future is dropped.
@@ -73,11 +86,13 @@ impl SentinelMonitor {
 
     fn advertise(&self, can_serve: bool) {
         let has_withdrawn = self.has_withdrawn.lock();
-        self.calls.node().set_redis_addresses((can_serve && !*has_withdrawn).then(|| self.own_addresses.clone()));
+        self.call_context
+            .node()
+            .set_redis_addresses((can_serve && !*has_withdrawn).then(|| self.own_addresses.clone()));
     }
 
     async fn advertise_unless_lagging(&self) {
-        let mut health = self.calls.health().clone();
+        let mut health = self.call_context.health().clone();
         self.advertise(true);
         while health.changed().await {
             self.advertise(!health.is_lagging());
@@ -85,8 +100,9 @@ impl SentinelMonitor {
     }
 
     async fn poll_nodes(&self) {
-        let (node, mut tracked, mut published) =
-            (self.calls.node(), BTreeMap::<u64, TrackedNode>::new(), AssignmentTable::default());
+        let node = self.call_context.node();
+        let mut tracked = BTreeMap::<u64, TrackedNode>::new();
+        let mut published = AssignmentTable::default();
         loop {
             if self.topology.receiver_count() == 0 {
                 self.poll_requested.notified().await;
@@ -94,7 +110,7 @@ impl SentinelMonitor {
                 // Poll on request or when the interval elapses.
                 let _elapsed = timeout(POLL_INTERVAL, self.poll_requested.notified()).await;
             }
-            let (nodes, ()) = tokio::join!(node.redis_nodes(), self.calls.exchange_redis_assignments());
+            let (nodes, ()) = tokio::join!(node.redis_nodes(), self.assignments.exchange(&self.call_context));
             let (quorum, has_leader) = (nodes.len() / 2 + 1, node.watch_leader().borrow().is_some());
             if !self.has_polled_within(USABLE_POLL_AGE_MAX) {
                 // The waiting client cannot afford a second poll, so the first timeout counts.
@@ -109,7 +125,7 @@ impl SentinelMonitor {
                 tracing::info!(nodes = ?available_nodes.keys(), "the nodes that Sentinel offers have changed");
             }
             let topology = Topology { available_nodes, has_leader, quorum };
-            let assignments = self.calls.redis_assignments.lock().clone();
+            let assignments = self.assignments.table().clone();
             self.topology.send_if_modified(|before| {
                 let is_new = *before != topology || published != assignments;
                 (*before, published) = (topology, assignments);
@@ -148,7 +164,7 @@ impl SentinelMonitor {
 
     /// See [`SentinelClient::assign_master`]. A new assignment is sent to the other nodes immediately.
     pub(super) fn assign_master(&self, client: &SentinelClient, topology: &Topology) -> Option<String> {
-        let mut table = self.calls.redis_assignments.lock();
+        let mut table = self.assignments.table();
         let before = table.groups.get(&client.group()).copied();
         let master = client.assign_master(topology, &mut table);
         if table.groups.get(&client.group()) != before.as_ref() {
@@ -160,7 +176,7 @@ impl SentinelMonitor {
     /// Returns the address of the node assigned to this client.
     pub(super) async fn master_for(&self, client: &SentinelClient) -> String {
         let mut topology = self.current_topology().await;
-        let assigned = self.calls.redis_assignments.lock().groups.get(&client.group()).copied();
+        let assigned = self.assignments.table().groups.get(&client.group()).copied();
         let mut last_poll_at = self.last_poll_at.subscribe();
         if assigned.is_some_and(|assigned| !topology.available_nodes.contains_key(&assigned.node)) {
             // The node may have returned since the last poll, so only a fresh one may move the client.
@@ -178,7 +194,7 @@ impl SentinelMonitor {
     }
 
     pub(super) fn node_id(&self) -> u64 {
-        self.calls.node().id()
+        self.call_context.node().id()
     }
 
     pub(super) fn quorum(&self) -> usize {

@@ -7,7 +7,7 @@ use leasehold_state_machine::{
 
 /// A request that has a request id.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::calls) enum Request<'a> {
+pub(in crate::calls::locks) enum Request<'a> {
     Acquire(&'a Acquire),
     Hold(&'a Hold),
     /// Cancels an acquire or releases a hold.
@@ -15,7 +15,7 @@ pub(in crate::calls) enum Request<'a> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::calls) enum RequestClass {
+pub(in crate::calls::locks) enum RequestClass {
     /// May add a grant or a wait.
     New,
     /// Continues the wait of an earlier attempt, or only fetches its result.

@@ -11,12 +11,12 @@ use leasehold_state_machine::{
 
 use super::CasOutcome;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, Submit};
+use crate::calls::locks::LockCalls;
 use crate::calls::locks::lease::renewal_results;
 use crate::error::{CallError, CallResult};
 
-impl CallHandler {
+impl LockCalls {
     /// Returns `Conflict` only if no attempt took effect, because the caller then counts again.
     pub(crate) async fn update_if_current(
         &self,
@@ -25,11 +25,11 @@ impl CallHandler {
         client: ClientContext,
     ) -> CallResult<CasOutcome> {
         use SetValueOutcome::{Conflict, Set};
-        self.check_health()?;
+        self.context.check_health()?;
         let (is_release, next_version) = (update.change == GrantChange::Release, update.version.saturating_add(1));
         let latch = update.latch.clone().map(|latch| (update.namespace.clone(), latch));
         let operation = Operation::UpdateGrant(Box::new(update));
-        match self.submit_audited(&client, operation, time.deadline()).await? {
+        match self.context.submit_audited(&client, operation, time.deadline()).await? {
             SubmitOutcome::Certain(Outcome::GrantUpdated(Set { .. })) => Ok(CasOutcome::Applied),
             SubmitOutcome::Certain(Outcome::GrantUpdated(_)) => Ok(CasOutcome::Conflict),
             SubmitOutcome::Certain(other) => Err(CallError::from_outcome(other, "UpdateGrant")),
@@ -49,8 +49,8 @@ impl CallHandler {
 
     /// Determines whether an update took effect from its latch, whose name is unique to one unlock (M110).
     async fn outcome_from_latch(&self, namespace: &str, latch: &SetLatch, time: CallTiming) -> Option<CasOutcome> {
-        self.read_barrier(time).await.ok()?;
-        let stored = self.node.state().get_latch(namespace, &latch.name);
+        self.context.read_barrier(time).await.ok()?;
+        let stored = self.context.state().get_latch(namespace, &latch.name);
         if stored.is_some_and(|stored| stored.result == latch.result) {
             return Some(CasOutcome::Applied);
         }
@@ -64,8 +64,10 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<()> {
-        self.check_health()?;
-        match Submit::submit(&self.node, client.sender(), Operation::DeleteLatch(latch), time.deadline()).await? {
+        self.context.check_health()?;
+        match Submit::submit(self.context.node(), client.sender(), Operation::DeleteLatch(latch), time.deadline())
+            .await?
+        {
             Outcome::Done => Ok(()),
             other => Err(CallError::from_outcome(other, "DeleteLatch")),
         }
@@ -83,12 +85,12 @@ impl CallHandler {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<CasOutcome> {
-        self.check_health()?;
+        self.context.check_health()?;
         let renewal =
             |held: &&ExclusiveHolder| RenewLease { lease: held.lease, ttl_ms: Some(ttl_ms), exact_for_token: None };
         let renew = Operation::Renew(Renew { leases: holders.iter().map(renewal).collect(), all_or_nothing: false });
-        self.check_ownership(&client, &renew, time.deadline()).await?;
-        let renewed = Submit::submit(&self.node, client.sender(), renew, time.deadline()).await?;
+        self.context.check_ownership(&client, &renew, time.deadline()).await?;
+        let renewed = Submit::submit(self.context.node(), client.sender(), renew, time.deadline()).await?;
         let mut outcome = CasOutcome::Applied;
         for (result, holder) in renewal_results(renewed, holders.len())?.into_iter().zip(holders) {
             match result {

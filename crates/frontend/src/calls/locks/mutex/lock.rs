@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use super::validity::Validity;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
 use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX};
+use crate::calls::locks::LockCalls;
 use crate::calls::locks::cancel::CancelGuard;
 use crate::error::{CallError, CallResult};
 use crate::validate;
@@ -44,7 +44,7 @@ pub(crate) struct LockOptions {
 
 /// One `Lock` call. Dropping it cancels its hold, unless it has returned the handle.
 struct LockCall<'a> {
-    calls: &'a CallHandler,
+    calls: &'a LockCalls,
     client: ClientContext,
     options: LockOptions,
     /// The latest request of the hold.
@@ -54,7 +54,7 @@ struct LockCall<'a> {
     has_waited: bool,
 }
 
-impl CallHandler {
+impl LockCalls {
     /// Acquires a lock. Dropping the future removes the request from the queue, or undoes its grant.
     pub(crate) async fn lock_mutex(
         &self,
@@ -64,7 +64,7 @@ impl CallHandler {
     ) -> CallResult<v1::MutexLockResponse> {
         let may_wait = !message.try_lock;
         let hold = validate::lock_request(message, random::rng().random())?;
-        self.ping()?;
+        self.context.ping()?;
         let guard = self.cancel_queue.new_hold_guard(validate::hold_id(&hold.id)?);
         let mut call = LockCall { calls: self, client, options, hold, guard, has_waited: false };
         match call.acquire(may_wait).await {
@@ -80,7 +80,7 @@ impl CallHandler {
                 })
             }
             Err(CallError::Stopping) if call.guard.is_armed() => {
-                Box::pin(call.guard.cancel_now(&self.node)).await;
+                Box::pin(call.guard.cancel_now(self.context.node())).await;
                 Err(CallError::Stopping)
             }
             Err(CallError::LeaderLostStillQueued) => Err(LEADER_LOST),
@@ -140,7 +140,7 @@ impl LockCall<'_> {
     async fn send(&mut self) -> CallResult<(State, Instant)> {
         let Self { calls, client, .. } = *self;
         self.hold.send += 1;
-        let time = CallTiming::start_step(self.options.deadline, calls.options());
+        let time = CallTiming::start_step(self.options.deadline, calls.context.options());
         let mut validated = calls.validate_hold(self.hold.clone(), &client)?;
         // The guard stays disarmed until here, because a cancel would let a rejected client write to the log.
         let time = calls.admit_hold(&mut validated, time, &client).await?;

@@ -11,7 +11,7 @@ use rand::RngExt;
 
 use super::message::{Operation, Request, ResponseBuffer};
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::{CallTimer, CallTiming};
 use crate::calls::locks::{HoldContext, end_hold_response};
 use crate::error::{CallError, CallResult};
@@ -47,7 +47,7 @@ impl Adapter for WebSocketAdapter {
     type Command = SingleCommandRequest;
     type Output = FinishedHold;
 
-    fn new(_: &Arc<CallHandler>) -> Self {
+    fn new(_: &Arc<Calls>) -> Self {
         Self { responses: ResponseBuffer::default() }
     }
 
@@ -63,7 +63,7 @@ impl Adapter for WebSocketAdapter {
         let timer = CallTimer::with_start_time(time.started_at(), client.api, name);
         match operation {
             Ok(Operation::Hold(message)) => self.start_hold(multiplexer, id, timer, message, time),
-            Ok(Operation::Release(message)) => match calls.validate_end_hold(&message, client) {
+            Ok(Operation::Release(message)) => match calls.locks.validate_end_hold(&message, client) {
                 Ok(end) => multiplexer.submit_release(SingleCommandRequest { id, timer, hold: None }, end, time),
                 Err(error) => self.fail_request(id, timer, client, &error.into()),
             },
@@ -78,13 +78,13 @@ impl Adapter for WebSocketAdapter {
             if hold.may_be_anonymous(&submitted, client) {
                 let (calls, client) = (Arc::clone(calls), *client);
                 let future = async move {
-                    let time = CallTiming::start(None, calls.options());
-                    let renewed = calls.renew_anonymous_hold(&hold, submitted, time, &client).await;
-                    FinishedHold { id, timer, state: calls.hold_state(&hold, renewed, &client) }
+                    let time = CallTiming::start(None, calls.context.options());
+                    let renewed = calls.locks.renew_anonymous_hold(&hold, submitted, time, &client).await;
+                    FinishedHold { id, timer, state: calls.locks.hold_state(&hold, renewed, &client) }
                 };
                 return multiplexer.push_future(false, Box::pin(future));
             }
-            let state = calls.hold_state(&hold, submitted, client);
+            let state = calls.locks.hold_state(&hold, submitted, client);
             return self.respond_to_future(client, FinishedHold { id, timer, state });
         }
         match end_hold_response(submitted) {
@@ -141,7 +141,7 @@ impl WebSocketAdapter {
         }
         let validated = admit_long_poll(multiplexer, &mut message).and_then(|share| {
             let is_long_poll = message.wait_ms() > 0;
-            Ok((share, is_long_poll, calls.validate_hold(message, client)?))
+            Ok((share, is_long_poll, calls.locks.validate_hold(message, client)?))
         });
         let (share, is_long_poll, hold) = match validated {
             Ok(validated) => validated,
@@ -154,7 +154,7 @@ impl WebSocketAdapter {
         let (calls, client) = (Arc::clone(calls), *client);
         let future = async move {
             let _share = share;
-            FinishedHold { id, timer, state: calls.run_hold(hold, time, client).await }
+            FinishedHold { id, timer, state: calls.locks.run_hold(hold, time, client).await }
         };
         multiplexer.push_future(is_long_poll, Box::pin(future));
     }
@@ -176,14 +176,14 @@ fn admit_long_poll(
     }
     let Multiplexer { calls, client, .. } = multiplexer;
     // Allow twice the limit, because a client resends an overdue request while the original is still waiting.
-    let max = calls.options().stream_waits_max;
+    let max = calls.context.options().stream_waits_max;
     let has_capacity = multiplexer.wait_count() < max.saturating_mul(2);
     if message.token == 0 {
         let limit_error = CallError::LimitReached { limit: "stream_waits_max", max };
         return if has_capacity { Ok(None) } else { Err(limit_error) };
     }
-    let quota_class = calls.quota_class(client.principal);
-    let share = calls.quotas.wait_shares.try_acquire(quota_class).ok().filter(|_| has_capacity);
+    let quota_class = calls.context.quota_class(client.principal);
+    let share = calls.context.quotas().wait_shares.try_acquire(quota_class).ok().filter(|_| has_capacity);
     if share.is_none() {
         message.wait_ms = Some(0);
     }

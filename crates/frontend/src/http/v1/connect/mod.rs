@@ -32,7 +32,7 @@ use super::client::HttpClient;
 use super::error::HttpError;
 use crate::accept::connections::Peer;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::calls::context::CallTimer;
 use crate::metrics::Api;
 
@@ -64,7 +64,7 @@ pub(crate) fn prepare_upgrade<B>(request: &mut Request<B>, shutdown: ShutdownHan
 }
 
 /// Authenticates the client, accepts the upgrade and spawns the connection's task.
-pub(super) fn accept(calls: &Arc<CallHandler>, peer: Peer, mut request: Request) -> Result<Response, HttpError> {
+pub(super) fn accept(calls: &Arc<Calls>, peer: Peer, mut request: Request) -> Result<Response, HttpError> {
     let client =
         ClientContext { api: Api::WebSocket, ..HttpClient::authenticate(peer, request.headers(), calls).identity };
     let call = CallTimer::start(Api::WebSocket, ENDPOINT_NAME);
@@ -76,7 +76,7 @@ pub(super) fn accept(calls: &Arc<CallHandler>, peer: Peer, mut request: Request)
     accepted
 }
 
-fn upgrade(calls: &Arc<CallHandler>, client: ClientContext, request: &mut Request) -> Result<Response, HttpError> {
+fn upgrade(calls: &Arc<Calls>, client: ClientContext, request: &mut Request) -> Result<Response, HttpError> {
     let extensions = request.extensions_mut();
     let on_upgrade = extensions.remove::<OnUpgrade>().zip(extensions.remove::<ShutdownHandle>());
     let headers = request.headers();
@@ -88,7 +88,7 @@ fn upgrade(calls: &Arc<CallHandler>, client: ClientContext, request: &mut Reques
         return Err(HttpError::NotWebSocket);
     };
     task::check_client(calls, &client)?;
-    let share = calls.quotas.stream_shares.try_acquire(calls.quota_class(client.principal))?;
+    let share = calls.context.quotas().stream_shares.try_acquire(calls.context.quota_class(client.principal))?;
     let calls = Arc::clone(calls);
     runtime::spawn(async move {
         let _share = share;

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::adapter::WebSocketAdapter;
 use super::message;
 use crate::auth::ClientContext;
-use crate::calls::CallHandler;
+use crate::calls::Calls;
 use crate::error::CallError;
 use crate::http::v1::body::BODY_BYTES_MAX;
 use crate::multiplexer::{Adapter, FAIR_SHARE_BYTES, Multiplexer};
@@ -44,7 +44,7 @@ struct WebSocketTask {
 }
 
 /// Serves the connection until it fails, or until `stop` is canceled and the last response is sent.
-pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: ClientContext, stop: &CancellationToken) {
+pub(super) async fn serve(stream: Transport, calls: Arc<Calls>, client: ClientContext, stop: &CancellationToken) {
     let mut socket = WebSocketStream::from_raw_socket(stream, Role::Server, Some(websocket_config())).await;
     let adapter = WebSocketAdapter::new(&calls);
     let mut task = WebSocketTask { multiplexer: Multiplexer::new(calls, client), adapter, is_throttled: false };
@@ -65,8 +65,8 @@ pub(super) async fn serve(stream: Transport, calls: Arc<CallHandler>, client: Cl
 
 /// Rejects a client that may not use a WebSocket, and returns whether it is authenticated. An anonymous client is
 /// accepted for as long as it may have a lock to renew (M92). Each of its requests is still authorized.
-pub(super) fn check_client(calls: &CallHandler, client: &ClientContext) -> Result<bool, CallError> {
-    let state = calls.node().state();
+pub(super) fn check_client(calls: &Calls, client: &ClientContext) -> Result<bool, CallError> {
+    let state = calls.context.state();
     match client.check_authenticated(&state) {
         Err(_) if client.principal.is_none() && state.anonymous_lease_count() > 0 => Ok(false),
         checked => checked.map(|()| true),
@@ -89,7 +89,7 @@ impl WebSocketTask {
         loop {
             // One reservation at a time, so that a large message cannot delay the renewals of other connections.
             while self.is_throttled && self.multiplexer.can_start(&self.adapter) && !stop.is_cancelled() {
-                self.multiplexer.calls.reserve_unauthenticated(1).wait().await;
+                self.multiplexer.calls.context.reserve_unauthenticated(1).wait().await;
                 self.multiplexer.start_queued(&mut self.adapter, 1);
             }
             self.multiplexer.start_queued(&mut self.adapter, usize::MAX);
@@ -123,11 +123,11 @@ impl WebSocketTask {
     async fn send_next_message(&mut self, socket: &mut WebSocketStream<Transport>) -> Option<()> {
         let (calls, responses) = (&self.multiplexer.calls, &mut self.adapter.responses);
         let bytes = responses.size_bytes();
-        let mut sending = socket.send(Message::text(responses.next_message(calls.is_leader())));
+        let mut sending = socket.send(Message::text(responses.next_message(calls.context.is_leader())));
         if let Some(sent) = (&mut sending).now_or_never() {
             return sent.ok();
         }
-        let (options, unread) = (calls.options(), &calls.unread_response_bytes);
+        let (options, unread) = (calls.context.options(), &calls.context.quotas().unread_response_bytes);
         let is_node_full = unread.fetch_add(bytes, Ordering::Relaxed) >= options.unread_bytes_max;
         let exceeds_limit = bytes > options.stream_unread_bytes_max || is_node_full && bytes > FAIR_SHARE_BYTES;
         let sent = if exceeds_limit { None } else { timeout(WRITE_TIMEOUT, sending).await.ok() };
