@@ -11,7 +11,7 @@ use super::timeline::{Timeline, Wait};
 /// Once a group has this many hold times, it ignores those of successors, which may have waited for a frozen holder.
 const HOLD_TIMES_MIN: usize = 5;
 
-/// The fields of the lines that `frontend/src/grant_log.rs` and `frontend/src/calls/redis_rejections.rs` write.
+/// The fields of the lines that `frontend/src/grant_log.rs` and `frontend/src/redis/rejected_commands.rs` write.
 #[derive(Deserialize)]
 #[serde(tag = "message", rename_all = "lowercase")]
 pub(super) enum Event {

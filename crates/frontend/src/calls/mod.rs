@@ -10,14 +10,11 @@
 
 pub(crate) mod admin;
 pub(crate) mod context;
-pub(crate) mod dapr_app_ids;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzzing;
 mod listing;
 pub(crate) mod locks;
 pub(crate) mod reads;
-pub(crate) mod redis_assignments;
-pub(crate) mod redis_rejections;
 pub(crate) mod statistics;
 
 use std::sync::Arc;

@@ -10,6 +10,7 @@
 //! `tests/system/tests/interop/dapr.rs` runs Dapr's published Python SDK against a cluster. It uses timestamps and
 //! fencing tokens to check the periods in which the SDK and other clients held each lock.
 
+mod app_ids;
 mod body;
 mod client;
 mod error;
@@ -20,6 +21,7 @@ mod http;
 mod locks;
 mod tracked_call;
 
+pub(crate) use self::app_ids::AppIdMonitor;
 pub(crate) use self::grpc::grpc_service;
 pub(crate) use self::http::routes;
 pub(crate) use self::locks::DaprLocks;

@@ -42,6 +42,7 @@ mod listeners;
 mod pause_detector;
 mod pipeline;
 mod policy;
+mod rejected_commands;
 mod script_cache;
 mod sentinel;
 mod server;
@@ -52,4 +53,6 @@ mod transport;
 
 pub(crate) use self::connectivity::ClusterConnectivity;
 pub use self::listeners::{RedisListener, RedisListeners};
+pub(crate) use self::rejected_commands::RejectedCommands;
+pub(crate) use self::sentinel::Assignments;
 pub(crate) use self::server::{RedisParts, serve};

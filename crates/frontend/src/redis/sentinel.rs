@@ -9,10 +9,12 @@
 //! Sentinel commands require no password or token, and reveal only addresses.
 
 mod assignment;
+mod assignment_table;
 mod master_watcher;
 mod monitor;
 mod replies;
 
 pub(super) use self::assignment::SentinelClient;
+pub(crate) use self::assignment_table::Assignments;
 pub(super) use self::master_watcher::{MASTER_CHANNELS, MasterEvent, MasterWatcher};
 pub(super) use self::monitor::{PROPAGATION_DELAY, SentinelMonitor};

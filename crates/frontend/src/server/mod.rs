@@ -29,15 +29,14 @@ use self::contact::{Contact, election_duration, monitor_lag, monitor_leader};
 pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
 use crate::accept::connections::Acceptor;
 use crate::calls::context::{CallContext, HealthMonitor, PeerQueryHandler};
-use crate::calls::dapr_app_ids::AppIdMonitor;
 use crate::calls::locks::{HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
-use crate::calls::redis_assignments::Assignments;
-use crate::calls::redis_rejections::RejectedCommands;
 use crate::calls::{Calls, EventConsumers};
+use crate::dapr::AppIdMonitor;
 use crate::http::{console, v1};
 use crate::metrics::{self, Api};
 use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
 use crate::redis;
+use crate::redis::{Assignments, RejectedCommands};
 use crate::watch::EventBus;
 
 /// The client-facing server of one node.

@@ -12,8 +12,8 @@ use super::super::listeners::PortKind;
 use super::super::server::RedisServer;
 use super::{CommandResponse, RedisClient};
 use crate::auth::QuotaClass;
-use crate::calls::redis_rejections::RedisRejection;
 use crate::error::{CallError, status};
+use crate::redis::rejected_commands::RedisRejection;
 
 /// Unsupported commands that libraries send to detect features, and whose failure they tolerate.
 const PROBES: [&str; 9] =

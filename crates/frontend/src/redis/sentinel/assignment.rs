@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use leasehold_consensus::{AdvertisedAddress, RedisAddresses};
 
-use crate::calls::redis_assignments::{Assignment, AssignmentTable};
+use super::assignment_table::{Assignment, AssignmentTable};
 
 /// Redis addresses by node number.
 pub(super) type NodeAddresses = BTreeMap<u64, RedisAddresses>;

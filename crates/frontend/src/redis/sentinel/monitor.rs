@@ -11,8 +11,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use super::assignment::{NodeAddresses, SentinelClient, Topology};
+use super::assignment_table::{AssignmentTable, Assignments};
 use crate::calls::context::CallContext;
-use crate::calls::redis_assignments::{AssignmentTable, Assignments};
 
 /// The interval between polls while there are subscribers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -16,26 +16,26 @@ use crate::calls::context::{CallContext, PeerQueryHandler};
 const QUERY: &[u8] = b"redis-assignments:";
 
 #[derive(Clone, PartialEq, Eq, Message)]
-pub(crate) struct AssignmentTable {
+pub(super) struct AssignmentTable {
     #[prost(btree_map = "uint64, message", tag = "1")]
-    pub(crate) groups: BTreeMap<u64, Assignment>,
+    pub(super) groups: BTreeMap<u64, Assignment>,
 }
 
 /// Of two assignments of a group, the greater one applies.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub(crate) struct Assignment {
+pub(super) struct Assignment {
     /// How many times the group has been assigned.
     #[prost(uint64, tag = "1")]
-    pub(crate) version: u64,
+    pub(super) version: u64,
     #[prost(uint64, tag = "2")]
-    pub(crate) node: NodeNumber,
+    pub(super) node: NodeNumber,
 }
 
 impl AssignmentTable {
     /// Bounds the table to about 11 KB on the wire. It must be the same in all builds.
-    pub(crate) const GROUP_COUNT: u64 = 1_024;
+    pub(super) const GROUP_COUNT: u64 = 1_024;
 
-    pub(crate) fn merge(&mut self, other: &Self) {
+    pub(super) fn merge(&mut self, other: &Self) {
         for (group, assignment) in other.groups.range(..Self::GROUP_COUNT) {
             let own = self.groups.entry(*group).or_default();
             *own = (*own).max(*assignment);
@@ -48,12 +48,12 @@ impl AssignmentTable {
 pub(crate) struct Assignments(Mutex<AssignmentTable>);
 
 impl Assignments {
-    pub(crate) fn table(&self) -> MutexGuard<'_, AssignmentTable> {
+    pub(super) fn table(&self) -> MutexGuard<'_, AssignmentTable> {
         self.0.lock()
     }
 
     /// Exchanges tables with the other nodes.
-    pub(crate) async fn exchange(&self, context: &CallContext) {
+    pub(super) async fn exchange(&self, context: &CallContext) {
         let request = [QUERY, &self.table().encode_to_vec()].concat();
         for table in context.query_peers(&request).await.into_values().filter_map(Result::ok) {
             self.table().merge(&table);

@@ -23,17 +23,17 @@ const MESSAGE_BYTES_MAX: usize = 512;
 
 /// A Redis command that was rejected for a reason that a retry cannot cure.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct RedisRejection<'a> {
-    pub(crate) namespace: &'a str,
+pub(super) struct RedisRejection<'a> {
+    pub(super) namespace: &'a str,
     /// From `CLIENT SETNAME`. May be empty.
-    pub(crate) client_name: &'a str,
+    pub(super) client_name: &'a str,
     /// From `CLIENT SETINFO`. May be empty.
-    pub(crate) library: &'a str,
-    pub(crate) peer: SocketAddr,
-    pub(crate) kind: &'static str,
-    pub(crate) command: &'a str,
+    pub(super) library: &'a str,
+    pub(super) peer: SocketAddr,
+    pub(super) kind: &'static str,
+    pub(super) command: &'a str,
     /// The reason. For a policy, it names the setting to change. It is logged, so it must contain no keys or values.
-    pub(crate) message: &'a str,
+    pub(super) message: &'a str,
 }
 
 /// The commands that this node has rejected. A node without a Redis port has one too, and reports those of the others.
@@ -42,7 +42,7 @@ pub(crate) struct RejectedCommands(Mutex<RejectionTable>);
 
 impl RejectedCommands {
     /// Counts a rejection, and logs its first occurrence.
-    pub(crate) fn record(&self, rejection: RedisRejection<'_>) {
+    pub(super) fn record(&self, rejection: RedisRejection<'_>) {
         let RedisRejection { namespace, client_name, library, peer, kind, command, message } = rejection;
         let [client_name, library, command] =
             [client_name, library, command].map(|name| truncated(name, NAME_BYTES_MAX));
