@@ -110,6 +110,12 @@ pub enum CallError {
         /// The session id.
         session: LeaseId,
     },
+    /// A request differs from the first one of its hold. The call had no effect.
+    #[error(
+        "id: already in use by a hold with a different lock set, namespace, lock delay, minimum hold, value, actor or \
+         principal: use a new id"
+    )]
+    HoldMismatch,
     /// This node no longer has the events after `revision`.
     #[error(
         "this node no longer has the events after revision {}; the oldest revision from which a watch can resume is \
@@ -374,6 +380,7 @@ impl CallError {
             | Self::AdminRequired
             | Self::NoClusterSecret
             | Self::SessionMismatch { .. }
+            | Self::HoldMismatch
             | Self::RevisionCompacted { .. }
             | Self::FutureRevision { .. }
             | Self::WatchTooSlow { .. }

@@ -22,6 +22,7 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
     let no_field = String::new;
     match error {
         CallError::InvalidField { field, .. } => (Code::InvalidArgument, "INVALID_FIELD", field.clone()),
+        CallError::HoldMismatch => (Code::InvalidArgument, "INVALID_FIELD", "id".into()),
         CallError::Rejected(rejection) => rejection_parts(rejection),
         CallError::Denied(denial) => denial_parts(&denial.reason),
         CallError::NoClusterSecret => denial_parts(&DenialReason::SecretRequired),

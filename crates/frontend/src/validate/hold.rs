@@ -52,7 +52,7 @@ pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
     Ok(RequestId { client: id_ranges::hold_client_id(u64_at(0) as u16), counter: u64_at(8).max(1) })
 }
 
-/// Builds a hold, whose limits are checked by admission. The client's `address` is the default owner.
+/// Builds a hold, whose limits are checked by admission.
 pub(crate) fn hold_request(
     message: v1::HoldRequest,
     namespace: String,
@@ -61,10 +61,6 @@ pub(crate) fn hold_request(
 ) -> CallResult<Hold> {
     let request = hold_id(&message.id)?;
     let ttl_ms = ttl_or_default(message.ttl_ms);
-    let owner = match (message.owner, address) {
-        (owner, Some(address)) if owner.is_empty() => address.ip().to_canonical().to_string(),
-        (owner, _) => owner,
-    };
     if message.send == Attempt::MAX {
         return Err(CallError::invalid("send", format!("must be at most {}", Attempt::MAX - 1)));
     }
@@ -81,16 +77,29 @@ pub(crate) fn hold_request(
         lowest_unanswered: 0,
         namespace,
         locks: lock_requests(message.locks)?,
-        owner,
+        owner: owner_or_default(message.owner, address),
         metadata: message.metadata,
         lease: LeaseRequest::Hold { ttl_ms },
-        wait: message.wait_ms.map_or(Wait::Try, |_| Wait::For { wait_ms: ttl_ms.min(wait_ms_max) }),
+        wait: message.wait_ms.map_or(Wait::Try, |_| hold_wait(ttl_ms, wait_ms_max)),
         actor,
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
         min_hold_ms: message.min_hold_ms,
     };
     Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)) })
+}
+
+/// A waiting hold keeps its queue position for one TTL after each request.
+pub(crate) fn hold_wait(ttl_ms: u64, wait_ms_max: u64) -> Wait {
+    Wait::For { wait_ms: ttl_ms.min(wait_ms_max) }
+}
+
+/// The client's `address` is the default owner.
+pub(super) fn owner_or_default(owner: String, address: Option<SocketAddr>) -> String {
+    match address {
+        Some(address) if owner.is_empty() => address.ip().to_canonical().to_string(),
+        _ => owner,
+    }
 }
 
 #[cfg(test)]

@@ -1,55 +1,119 @@
-//! Translates the requests of `MutexService` into hold requests.
+//! The hold behind a lock of `MutexService`, and its handle.
 //!
-//! A handle is the request that renews the hold, encoded. It needs no state on the node that issued it, so it works on
-//! every node. It needs no signature either: its holder could send the same request to `HoldService`.
+//! A handle is the `HoldRequest` that renews the hold, encoded. It needs no state on the node that issued it, so it
+//! works on every node. It needs no signature either: its holder could send the same request to `HoldService`.
+
+use std::net::SocketAddr;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use leasehold_proto::v1;
+use leasehold_state_machine::{
+    Acquire, Attempt, FencingToken, Hold, LeaseRequest, Limits, LockRequest, Mode, RequestId, Wait,
+};
 use prost::Message as _;
 
-use super::{hold_id, ttl_or_default};
+use super::acquire::lock_requests;
+use super::hold::owner_or_default;
+use super::{DEFAULT_NAMESPACE, hold_id, rules, ttl_or_default};
 use crate::error::{CallError, CallResult};
 
-/// Builds the hold request for a `Lock` call, as a try-lock under the secret `id`. It is validated like any other.
-pub(crate) fn lock_request(message: v1::MutexLockRequest, id: u128) -> CallResult<v1::HoldRequest> {
-    let v1::MutexLockRequest { name, ttl_ms, try_lock: _, namespace, owner, shared, limit } = message;
-    let (mode, permits) = match (shared, limit) {
-        (false, 0) => (v1::Mode::Unspecified, 0),
-        (true, 0) => (v1::Mode::Shared, 0),
-        (false, _) => (v1::Mode::Permits, 1),
-        (true, _) => return Err(CallError::invalid("limit", "cannot be combined with `shared`")),
-    };
-    Ok(v1::HoldRequest {
-        id: format!("{id:032x}"),
-        locks: vec![v1::LockRequest { name, mode: mode.into(), permits, limit }],
-        ttl_ms: ttl_or_default(ttl_ms.into()),
-        namespace,
-        owner,
-        ..Default::default()
-    })
+/// What all requests of the hold have in common. Admission checks it against the limits.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct MutexHold {
+    /// The secret from which `request` is derived.
+    id: String,
+    pub(crate) request: RequestId,
+    pub(crate) namespace: String,
+    pub(crate) lock: LockRequest,
+    pub(crate) ttl_ms: u64,
+    owner: String,
 }
 
-/// Returns the handle of a hold that has been granted `token`.
-pub(crate) fn encode_handle(hold: v1::HoldRequest, token: u64) -> String {
-    URL_SAFE_NO_PAD.encode(renewal(hold, token).encode_to_vec())
-}
-
-/// Returns the request that renews a handle's hold. It has a token, so it never acquires the lock.
-pub(crate) fn decode_handle(handle: &str) -> CallResult<v1::HoldRequest> {
-    let bytes = URL_SAFE_NO_PAD.decode(handle.trim()).unwrap_or_default();
-    match v1::HoldRequest::decode(&*bytes) {
-        Ok(hold @ v1::HoldRequest { token: token @ 1.., .. }) if hold.locks.len() == 1 && hold_id(&hold.id).is_ok() => {
-            Ok(renewal(hold, token))
-        }
-        // The handle is a secret, so the error does not include it.
-        _ => Err(CallError::invalid("handle", "must be the `handle` of a Lock response, unchanged")),
+impl MutexHold {
+    /// Builds the hold of a `Lock` call, under the secret `id`.
+    pub(crate) fn new(message: v1::MutexLockRequest, id: u128, address: Option<SocketAddr>) -> CallResult<Self> {
+        let v1::MutexLockRequest { name, ttl_ms, try_lock: _, namespace, owner, shared, limit } = message;
+        let mode = match (shared, limit) {
+            (false, 0) => Mode::Exclusive,
+            (true, 0) => Mode::Shared,
+            (false, _) => Mode::Permits { permits: 1, limit },
+            (true, _) => return Err(CallError::invalid("limit", "cannot be combined with `shared`")),
+        };
+        let id = format!("{id:032x}");
+        Ok(Self {
+            request: hold_id(&id)?,
+            id,
+            namespace: super::namespace(namespace)?,
+            lock: LockRequest { name, mode },
+            ttl_ms: ttl_or_default(ttl_ms.into()),
+            owner: owner_or_default(owner, address),
+        })
     }
-}
 
-fn renewal(hold: v1::HoldRequest, token: u64) -> v1::HoldRequest {
-    let v1::HoldRequest { namespace, id, locks, ttl_ms, .. } = hold;
-    v1::HoldRequest { namespace, id, locks, ttl_ms, token, ..Default::default() }
+    /// Returns the hold of a handle, and the token that it was granted.
+    pub(crate) fn from_handle(handle: &str, address: Option<SocketAddr>) -> CallResult<(Self, FencingToken)> {
+        // The handle is a secret, so the error does not include it.
+        Self::decode(handle, address)
+            .ok_or_else(|| CallError::invalid("handle", "must be the `handle` of a Lock response, unchanged"))
+    }
+
+    fn decode(handle: &str, address: Option<SocketAddr>) -> Option<(Self, FencingToken)> {
+        let bytes = URL_SAFE_NO_PAD.decode(handle.trim()).ok()?;
+        let v1::HoldRequest { namespace, id, locks, ttl_ms, token, .. } = v1::HoldRequest::decode(&*bytes).ok()?;
+        let [lock] = lock_requests(locks).ok()?.try_into().ok()?;
+        let hold = Self {
+            request: hold_id(&id).ok()?,
+            id,
+            namespace: super::namespace(namespace).ok()?,
+            lock,
+            ttl_ms: ttl_or_default(ttl_ms),
+            owner: owner_or_default(String::new(), address),
+        };
+        // Without a token, a renewal would acquire the lock.
+        (token != 0).then_some((hold, FencingToken(token)))
+    }
+
+    /// Returns the handle of the hold, which has been granted `token`. It omits defaults, to stay short.
+    pub(crate) fn into_handle(self, token: FencingToken) -> String {
+        let Self { id, namespace, lock: LockRequest { name, mode }, ttl_ms, .. } = self;
+        let lock = match mode {
+            Mode::Exclusive => v1::LockRequest { name, ..Default::default() },
+            Mode::Shared => v1::LockRequest { name, mode: v1::Mode::Shared.into(), ..Default::default() },
+            Mode::Permits { permits, limit } => {
+                v1::LockRequest { name, mode: v1::Mode::Permits.into(), permits, limit }
+            }
+        };
+        let namespace = if namespace == DEFAULT_NAMESPACE { String::new() } else { namespace };
+        let renewal =
+            v1::HoldRequest { namespace, id, locks: vec![lock], ttl_ms, token: token.0, ..Default::default() };
+        URL_SAFE_NO_PAD.encode(renewal.encode_to_vec())
+    }
+
+    /// Returns the command for one request of the hold. With a `token`, it only renews that grant.
+    pub(crate) fn command(&self, attempt: Attempt, wait: Wait, token: Option<FencingToken>) -> Hold {
+        let acquire = Acquire {
+            request: self.request,
+            attempt,
+            lowest_unanswered: 0,
+            namespace: self.namespace.clone(),
+            locks: vec![self.lock.clone()],
+            owner: self.owner.clone(),
+            metadata: Default::default(),
+            lease: LeaseRequest::Hold { ttl_ms: self.ttl_ms },
+            wait,
+            actor: None,
+            lock_delay_ms: 0,
+            value: Default::default(),
+            min_hold_ms: 0,
+        };
+        Hold { acquire, token }
+    }
+
+    /// Checks the lock's name as admission does, but reports it as `name`: a `Lock` request has no field `locks`.
+    pub(crate) fn check_name(&self, limits: &Limits) -> CallResult<()> {
+        Ok(rules::check_text("name", &self.lock.name, limits.name_bytes_max as usize)?)
+    }
 }
 
 #[cfg(test)]
@@ -60,26 +124,40 @@ mod tests {
     /// Handles outlive an upgrade of their node, so later builds must still accept this one.
     const HANDLE: &str = "EiA2Zjk2MTlmZjhiODZkMDExYjQyZDAwY2Y0ZmM5NjRmZhoICgZvcmRlcnMwsOoBSKwC";
 
-    fn hold() -> v1::HoldRequest {
-        let message = v1::MutexLockRequest { name: "orders".into(), owner: "me".into(), ..Default::default() };
-        lock_request(message, ID).unwrap()
+    const TOKEN: FencingToken = FencingToken(300);
+
+    fn hold(message: v1::MutexLockRequest) -> MutexHold {
+        MutexHold::new(v1::MutexLockRequest { name: "orders".into(), ..message }, ID, None).unwrap()
     }
 
     #[test]
     fn handle_format_is_stable() {
-        assert_eq!(encode_handle(hold(), 300), HANDLE);
-        assert_eq!(decode_handle(HANDLE), Ok(v1::HoldRequest { token: 300, owner: String::new(), ..hold() }));
+        let with_owner = v1::MutexLockRequest { owner: "me".into(), ..Default::default() };
+        assert_eq!(hold(with_owner).into_handle(TOKEN), HANDLE);
+        assert_eq!(MutexHold::from_handle(HANDLE, None), Ok((hold(Default::default()), TOKEN)));
+    }
+
+    #[test]
+    fn handle_keeps_the_namespace_the_mode_and_the_ttl() {
+        for message in [
+            v1::MutexLockRequest { namespace: "billing".into(), shared: true, ..Default::default() },
+            v1::MutexLockRequest { namespace: "default".into(), limit: 3, ttl_ms: 900, ..Default::default() },
+        ] {
+            let handle = hold(message.clone()).into_handle(TOKEN);
+            assert_eq!(MutexHold::from_handle(&handle, None), Ok((hold(message), TOKEN)));
+        }
     }
 
     #[test]
     fn truncated_handle_is_rejected() {
         for length in 0..HANDLE.len() {
-            assert!(decode_handle(&HANDLE[..length]).is_err(), "{length}");
+            assert!(MutexHold::from_handle(&HANDLE[..length], None).is_err(), "{length}");
         }
     }
 
     #[test]
     fn handle_without_token_is_rejected() {
-        assert!(decode_handle(&encode_handle(hold(), 0)).is_err());
+        let handle = hold(Default::default()).into_handle(FencingToken(0));
+        assert!(MutexHold::from_handle(&handle, None).is_err());
     }
 }

@@ -104,7 +104,18 @@ impl LockCalls {
         let state = self.context.state();
         let wait_ms_max = state.limits(&namespace).wait_ms_max;
         let hold = validate::hold_request(message, namespace, client.address, wait_ms_max)?;
-        let Admission { is_admitted, counted } = self.admit(&state, Request::Hold(&hold), client)?;
+        self.prepare_hold(&state, hold, wait, client)
+    }
+
+    /// Checks one request of a hold against the local state. Its response may take up to `wait`.
+    pub(super) fn prepare_hold(
+        &self,
+        state: &StateMachine,
+        hold: Hold,
+        wait: Duration,
+        client: &ClientContext,
+    ) -> CallResult<ValidatedHold> {
+        let Admission { is_admitted, counted } = self.admit(state, Request::Hold(&hold), client)?;
         if hold.token.is_none() {
             grant_log::log_request(&hold.acquire, client);
         }
@@ -280,11 +291,7 @@ impl LockCalls {
             Outcome::Rejected(Rejection::NotHeld { reason, .. }) => Ok(lost_state(reason, String::new())),
             // This request was delayed, and a later one has superseded it.
             Outcome::Rejected(Rejection::Superseded { .. }) => Ok(State::Waiting(v1::HoldWaiting::default())),
-            Outcome::Rejected(Rejection::BodyMismatch) => {
-                let problem = "already in use by a hold with a different lock set, namespace, lock delay, minimum \
-                     hold, value, actor or principal: use a new id";
-                Err(CallError::invalid("id", problem))
-            }
+            Outcome::Rejected(Rejection::BodyMismatch) => Err(CallError::HoldMismatch),
             other => Err(CallError::from_outcome(other, "Hold")),
         }
     }
@@ -336,9 +343,17 @@ impl LockCalls {
     }
 
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
-        let request = validate::hold_id(&message.id)?;
+        self.prepare_end_hold(validate::hold_id(&message.id)?, message.exit_status, client)
+    }
+
+    pub(super) fn prepare_end_hold(
+        &self,
+        request: RequestId,
+        exit_status: Option<i32>,
+        client: &ClientContext,
+    ) -> CallResult<Operation> {
         self.admit_end(request, client)?;
-        let exit_status = recordable_exit_status(message.exit_status, || self.context.state().level());
+        let exit_status = recordable_exit_status(exit_status, || self.context.state().level());
         Ok(Operation::EndHold(EndHold { request, exit_status }))
     }
 }

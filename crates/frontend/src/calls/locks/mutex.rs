@@ -7,18 +7,21 @@
 mod lock;
 mod validity;
 
+use std::time::Duration;
+
 use leasehold_consensus::SubmitError;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
-use leasehold_state_machine::DenialReason;
+use leasehold_state_machine::{DenialReason, Wait};
 
 pub(crate) use self::lock::LockOptions;
 use self::validity::Validity;
 use super::LockCalls;
+use super::hold::end_hold_response;
 use crate::auth::ClientContext;
 use crate::calls::context::CallTiming;
 use crate::error::{CallError, CallResult};
-use crate::validate;
+use crate::validate::MutexHold;
 
 impl LockCalls {
     /// Renews the hold of a handle.
@@ -28,10 +31,12 @@ impl LockCalls {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::MutexRenewResponse> {
-        let renewal = validate::decode_handle(&message.handle)?;
+        let (hold, token) = MutexHold::from_handle(&message.handle, client.address)?;
         self.context.ping()?;
-        let name = renewal.locks[0].name.clone();
-        match self.run_hold(self.validate_hold(renewal, &client)?, time, client).await {
+        let renewal = hold.command(0, Wait::Try, Some(token));
+        let validated = self.prepare_hold(&self.context.state(), renewal, Duration::ZERO, &client)?;
+        let name = hold.lock.name;
+        match self.run_hold(validated, time, client).await {
             Ok(State::Held(held)) => {
                 let validity = Validity::new(time.started_at(), time.started_at(), held.ttl_ms);
                 if validity.left().is_zero() {
@@ -45,8 +50,8 @@ impl LockCalls {
             }
             Ok(State::Lost(lost)) => Err(lost_error(name, lost.reason(), &lost.note)),
             Ok(State::Waiting(_) | State::Refused(_)) => Err(CallError::UnexpectedOutcome { command: "Hold" }),
-            // The request differs from the hold's first one. A handle repeats every field, so the principal differs.
-            Err(CallError::InvalidField { field, .. }) if field == "id" => {
+            // A handle repeats every field of the hold's first request, so the principal differs.
+            Err(CallError::HoldMismatch) => {
                 Err(client.denial_error(&self.context.state(), DenialReason::NotOwner).with_lock(Some(&name)))
             }
             Err(error) => Err(error),
@@ -60,13 +65,14 @@ impl LockCalls {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::MutexUnlockResponse> {
-        let v1::HoldRequest { id, mut locks, .. } = validate::decode_handle(&message.handle)?;
+        let (hold, _) = MutexHold::from_handle(&message.handle, client.address)?;
         self.context.ping()?;
-        let ended = self.end_hold(v1::EndHoldRequest { id, exit_status: None }, time, client).await?;
+        let end = self.prepare_end_hold(hold.request, None, &client)?;
+        let ended = end_hold_response(self.context.submit_audited(&client, end, time.deadline()).await)?;
         if ended.released {
             Ok(v1::MutexUnlockResponse {})
         } else {
-            Err(lost_error(locks.remove(0).name, ended.reason(), ""))
+            Err(lost_error(hold.lock.name, ended.reason(), ""))
         }
     }
 }

@@ -139,6 +139,7 @@ fn describe_call_error(error: &CallError) -> Option<(&'static str, String)> {
         | CallError::UnexpectedOutcome { .. }
         // Only other APIs return these.
         | CallError::SessionMismatch { .. }
+        | CallError::HoldMismatch
         | CallError::RevisionCompacted { .. }
         | CallError::FutureRevision { .. }
         | CallError::DuplicateOperation { .. }

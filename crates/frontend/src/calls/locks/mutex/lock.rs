@@ -11,6 +11,7 @@ use leasehold_consensus::clock::time_until;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
+use leasehold_state_machine::{Attempt, FencingToken, Wait};
 use rand::RngExt;
 use tokio::time::Instant;
 
@@ -20,7 +21,7 @@ use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX};
 use crate::calls::locks::LockCalls;
 use crate::calls::locks::cancel::CancelGuard;
 use crate::error::{CallError, CallResult};
-use crate::validate;
+use crate::validate::{MutexHold, hold_wait};
 
 /// A grant with less of its TTL left than this, in percent, is renewed before it is returned.
 const FRESH_TTL_PERCENT: u64 = 90;
@@ -47,8 +48,9 @@ struct LockCall<'a> {
     calls: &'a LockCalls,
     client: ClientContext,
     options: LockOptions,
-    /// The latest request of the hold.
-    hold: v1::HoldRequest,
+    hold: MutexHold,
+    /// The number of the latest request of the hold.
+    attempt: Attempt,
     /// Armed while the hold may be queued or granted.
     guard: CancelGuard,
     has_waited: bool,
@@ -63,16 +65,16 @@ impl LockCalls {
         client: ClientContext,
     ) -> CallResult<v1::MutexLockResponse> {
         let may_wait = !message.try_lock;
-        let hold = validate::lock_request(message, random::rng().random())?;
+        let hold = MutexHold::new(message, random::rng().random(), client.address)?;
         self.context.ping()?;
-        let guard = self.cancel_queue.new_hold_guard(validate::hold_id(&hold.id)?);
-        let mut call = LockCall { calls: self, client, options, hold, guard, has_waited: false };
+        let guard = self.cancel_queue.new_hold_guard(hold.request);
+        let mut call = LockCall { calls: self, client, options, hold, attempt: 0, guard, has_waited: false };
         match call.acquire(may_wait).await {
-            Ok((fencing_token, validity)) => {
+            Ok((token, validity)) => {
                 call.guard.disarm();
                 Ok(v1::MutexLockResponse {
-                    handle: validate::encode_handle(call.hold, fencing_token),
-                    fencing_token,
+                    handle: call.hold.into_handle(token),
+                    fencing_token: token.0,
                     // The client counts from its first send, so an earlier attempt has used up an unknown part of
                     // `valid_for_ms`. A renewal restarts the count.
                     renew_after_ms: if options.is_retry { 0 } else { validity.renew_after_ms() },
@@ -84,8 +86,9 @@ impl LockCalls {
                 Err(CallError::Stopping)
             }
             Err(CallError::LeaderLostStillQueued) => Err(LEADER_LOST),
-            Err(CallError::InvalidField { field, problem }) => {
-                Err(CallError::invalid(field.trim_start_matches("locks[0]."), problem))
+            Err(invalid @ CallError::InvalidField { .. }) => {
+                call.hold.check_name(&self.context.limits(&call.hold.namespace))?;
+                Err(invalid)
             }
             Err(error) => Err(error),
         }
@@ -94,13 +97,13 @@ impl LockCalls {
 
 impl LockCall<'_> {
     /// Returns the fencing token of a grant that is still valid, and whose client is still waiting for it.
-    async fn acquire(&mut self, may_wait: bool) -> CallResult<(u64, Validity)> {
+    async fn acquire(&mut self, may_wait: bool) -> CallResult<(FencingToken, Validity)> {
         let (token, mut validity) = self.wait_for_grant(may_wait).await?;
         // The lease of a waiter counts from its last request, up to a third of the TTL ago (M95). A client that does
         // short work without renewing expects the TTL that it requested.
         if validity.left() < Duration::from_millis(self.hold.ttl_ms * FRESH_TTL_PERCENT / 100) {
-            (self.hold.token, self.hold.wait_ms) = (token, None);
-            let (State::Held(held), sent_at) = Box::pin(self.send()).await? else { return Err(GRANT_ENDED) };
+            let renewal = self.send(Wait::Try, Duration::ZERO, Some(token));
+            let (State::Held(held), sent_at) = Box::pin(renewal).await? else { return Err(GRANT_ENDED) };
             validity = Validity::new(self.options.arrived_at, sent_at, held.ttl_ms);
         }
         if validity.left().is_zero() {
@@ -113,16 +116,18 @@ impl LockCall<'_> {
         Ok((token, validity))
     }
 
-    async fn wait_for_grant(&mut self, may_wait: bool) -> CallResult<(u64, Validity)> {
+    async fn wait_for_grant(&mut self, may_wait: bool) -> CallResult<(FencingToken, Validity)> {
+        let wait_ms_max = self.calls.context.state().limits(&self.hold.namespace).wait_ms_max;
+        let wait = if may_wait { hold_wait(self.hold.ttl_ms, wait_ms_max) } else { Wait::Try };
         loop {
-            let wait = self.options.wait_end.map_or(POLL_TIMEOUT_MAX, time_until).min(POLL_TIMEOUT_MAX);
-            // Rounded up, so that the last request lasts until the end of the wait.
-            self.hold.wait_ms = may_wait.then(|| wait.as_nanos().div_ceil(1_000_000) as u64);
-            let sent = self.send().await;
+            let wait_left = self.options.wait_end.map_or(POLL_TIMEOUT_MAX, time_until);
+            let poll_timeout = if may_wait { wait_left } else { Duration::ZERO };
+            let sent = self.send(wait, poll_timeout, None).await;
             let is_over = !may_wait || has_passed(self.options.wait_end);
             match sent {
                 Ok((State::Held(held), sent_at)) => {
-                    return Ok((held.grants[0].token, Validity::new(self.options.arrived_at, sent_at, held.ttl_ms)));
+                    let token = FencingToken(held.grants[0].token);
+                    return Ok((token, Validity::new(self.options.arrived_at, sent_at, held.ttl_ms)));
                 }
                 Ok((State::Lost(_), _)) => return Err(GRANT_ENDED),
                 Ok((State::Waiting(_), _)) if !is_over => self.has_waited = true,
@@ -133,15 +138,21 @@ impl LockCall<'_> {
                 Err(error) => return Err(error),
             }
         }
-        Err(CallError::LockBusy { name: self.hold.locks[0].name.clone() })
+        Err(CallError::LockBusy { name: self.hold.lock.name.clone() })
     }
 
     /// Sends the next request of the hold. Returns the state, and the time from which its TTL counts.
-    async fn send(&mut self) -> CallResult<(State, Instant)> {
+    async fn send(
+        &mut self,
+        wait: Wait,
+        poll_timeout: Duration,
+        token: Option<FencingToken>,
+    ) -> CallResult<(State, Instant)> {
         let Self { calls, client, .. } = *self;
-        self.hold.send += 1;
+        self.attempt += 1;
         let time = CallTiming::start_step(self.options.deadline, calls.context.options());
-        let mut validated = calls.validate_hold(self.hold.clone(), &client)?;
+        let hold = self.hold.command(self.attempt, wait, token);
+        let mut validated = calls.prepare_hold(&calls.context.state(), hold, poll_timeout, &client)?;
         // The guard stays disarmed until here, because a cancel would let a rejected client write to the log.
         let time = calls.admit_hold(&mut validated, time, &client).await?;
         let was_armed = self.guard.is_armed();
