@@ -3,8 +3,11 @@ package connection
 import (
 	"crypto/tls"
 	"errors"
+	"net/http"
 	"strings"
 	"syscall"
+
+	"leasehold/internal/selection"
 )
 
 // Severity ranks failures by how informative they are, from least to most.
@@ -21,6 +24,23 @@ type Failure struct {
 	Host     string
 	Message  string
 	Severity Severity
+	status   int // the HTTP status, if the failure is a response
+}
+
+// FailureOfResponse describes a response that is not the result of its call.
+func FailureOfResponse(host string, response selection.Error) Failure {
+	return Failure{Host: host, Message: response.String(), Severity: BadResponse, status: response.Status}
+}
+
+// FailureOfError describes an error of the transport.
+func FailureOfError(host string, err error) Failure {
+	message, severity := describe(err)
+	return Failure{Host: host, Message: message, Severity: severity}
+}
+
+// FailureOfTimeout describes a request without a response.
+func FailureOfTimeout(host string) Failure {
+	return Failure{Host: host, Message: TimedOut, Severity: NoResponse}
 }
 
 // TimedOut is the message of a request without a response.
@@ -34,7 +54,7 @@ func (f *Failure) Merge(newer Failure) {
 }
 
 func (f Failure) hasDoubledPrefix() bool {
-	return strings.HasSuffix(f.Host, "/v1") && strings.Contains(f.Message, "HTTP 404")
+	return strings.HasSuffix(f.Host, "/v1") && f.status == http.StatusNotFound
 }
 
 func (f Failure) String() string {
@@ -47,8 +67,8 @@ func (f Failure) String() string {
 	return f.Host + ": " + f.Message
 }
 
-// Describe returns the message and severity for an error of the transport. For common mistakes, the message suggests a fix.
-func Describe(err error) (string, Severity) {
+// describe returns the message and severity for an error of the transport. For common mistakes, the message suggests a fix.
+func describe(err error) (string, Severity) {
 	var certErr *tls.CertificateVerificationError
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED):

@@ -180,7 +180,7 @@ func (r *reader) awaitLookup(ctx context.Context, a *Address) {
 		}
 		r.onFailure(a, startedAt, r.now())
 		r.failureCount++
-		r.worstFailure.Merge(Failure{a.Host.URL, message, NoConnection})
+		r.worstFailure.Merge(Failure{Host: a.Host.URL, Message: message, Severity: NoConnection})
 	}
 }
 
@@ -206,14 +206,13 @@ func (r *reader) send(parent context.Context, a *Address) (isDone bool, err erro
 		return false, nil
 	case cause == errTimedOut:
 		r.onTimeout(a, sentAt+r.read.Wait, now)
-		r.worstFailure.Merge(Failure{a.Host.URL, TimedOut, NoResponse})
+		r.worstFailure.Merge(FailureOfTimeout(a.Host.URL))
 	default:
 		if cause == nil { // otherwise the socket has already reported the failure
 			cause = err
 			r.onFailure(a, sentAt, now)
 		}
-		message, severity := Describe(cause)
-		r.worstFailure.Merge(Failure{a.Host.URL, message, severity})
+		r.worstFailure.Merge(FailureOfError(a.Host.URL, cause))
 	}
 	r.failureCount++
 	return false, nil
@@ -221,7 +220,7 @@ func (r *reader) send(parent context.Context, a *Address) (isDone bool, err erro
 
 // handleError requires r.mu to be held. A node that lacks the call or the events has not failed, but another node may have them.
 func (r *reader) handleError(a *Address, response Response, sentAt, now time.Duration) (isDone bool, err error) {
-	r.worstFailure.Merge(Failure{a.Host.URL, response.Error().String(), BadResponse})
+	r.worstFailure.Merge(FailureOfResponse(a.Host.URL, response.Error()))
 	switch response.Reason {
 	case "REVISION_AHEAD":
 		return true, ErrRevisionGone

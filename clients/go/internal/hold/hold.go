@@ -120,8 +120,7 @@ func (c *call) OnFailure(err error) {
 		h.machine.onInterrupted(c.request, now)
 	} else if h.machine.isInFlight(c.request) {
 		h.log(slog.LevelDebug, "request failed", "node", c.Address.Host.Authority, "path", c.Path, "error", err)
-		message, severity := connection.Describe(err)
-		h.machine.onFailure(c.request.number, message, severity, now)
+		h.machine.onFailure(c.request.number, connection.FailureOfError(c.request.host, err), now)
 	}
 	h.step(now)
 }

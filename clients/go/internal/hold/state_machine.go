@@ -107,7 +107,7 @@ func newStateMachine(id string, params []byte, ttl time.Duration, addressCount i
 // nextRequest returns a request to send now, or nil if none is due. Call it until it returns nil.
 func (m *stateMachine) nextRequest(now time.Duration) *request {
 	if m.current != nil && now >= m.current.overdueAt {
-		m.recordFailure(m.current, connection.TimedOut, connection.NoResponse)
+		m.recordFailure(m.current, connection.FailureOfTimeout(m.current.host))
 		m.retry(now)
 	}
 	m.checkDeadlines(now)
@@ -226,7 +226,7 @@ func (m *stateMachine) onResponse(number int, resp connection.Response, now time
 		return
 	}
 	if !isAccepted {
-		m.onFailure(number, resp.Error().String(), connection.BadResponse, now)
+		m.onFailure(number, connection.FailureOfResponse(r.host, resp.Error()), now)
 	}
 }
 
@@ -246,14 +246,14 @@ func (m *stateMachine) requestKind() selection.Request {
 }
 
 // onFailure records that a request failed or got an unusable response. If it was the current request, the hold retries.
-func (m *stateMachine) onFailure(number int, message string, severity connection.Severity, now time.Duration) {
+func (m *stateMachine) onFailure(number int, failure connection.Failure, now time.Duration) {
 	r := m.findInFlight(number)
 	if r == nil {
 		return
 	}
 	m.inFlight = slices.DeleteFunc(m.inFlight, func(other *request) bool { return other == r })
-	m.recordFailure(r, message, severity)
-	m.wasSilent = m.wasSilent || severity == connection.NoResponse
+	m.recordFailure(r, failure)
+	m.wasSilent = m.wasSilent || failure.Severity == connection.NoResponse
 	if r == m.current {
 		m.retry(now)
 	}
@@ -419,9 +419,9 @@ func (m *stateMachine) recordSuccess(r *request) {
 	}
 }
 
-func (m *stateMachine) recordFailure(r *request, message string, severity connection.Severity) {
+func (m *stateMachine) recordFailure(r *request, failure connection.Failure) {
 	if r.Path == connection.HoldPath {
-		m.worstFailure.Merge(connection.Failure{Host: r.host, Message: message, Severity: severity})
+		m.worstFailure.Merge(failure)
 	}
 }
 

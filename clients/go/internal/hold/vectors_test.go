@@ -84,7 +84,8 @@ func (runner *vectorRunner) runStep(s step) error {
 		r := candidates[len(candidates)-1]
 		runner.inFlight = slices.DeleteFunc(runner.inFlight, func(other *request) bool { return other == r })
 		if s.Answers.Failed != "" {
-			runner.machine.onFailure(r.number, s.Answers.Failed, map[string]connection.Severity{"silence": connection.NoResponse}[s.Answers.Failed], runner.clock.now())
+			severity := map[string]connection.Severity{"silence": connection.NoResponse}[s.Answers.Failed]
+			runner.machine.onFailure(r.number, connection.Failure{Message: s.Answers.Failed, Severity: severity}, runner.clock.now())
 		} else {
 			runner.machine.onResponse(r.number, connection.ParseResponse(s.Answers.Status, s.Answers.Body), runner.clock.now())
 		}

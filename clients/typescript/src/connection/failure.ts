@@ -8,6 +8,8 @@ export const [NO_CONNECTION, NO_RESPONSE, BAD_RESPONSE] = [0, 1, 2];
 export interface Failure {
   readonly message: string;
   readonly severity: number;
+  /** Set if the failure is a response. It is not named `status`, which distinguishes a `Response` from a `Failure`. */
+  readonly httpStatus?: number;
 }
 
 export interface NodeFailure extends Failure {
@@ -17,7 +19,7 @@ export interface NodeFailure extends Failure {
 export const TIMED_OUT: Failure = { message: "request timed out", severity: NO_RESPONSE };
 
 export function failureOfResponse(response: Response): Failure {
-  return { message: describeResponse(response), severity: BAD_RESPONSE };
+  return { message: describeResponse(response), severity: BAD_RESPONSE, httpStatus: response.status };
 }
 
 /** Describes a network error, with a hint for common mistakes. Prefers the cause, because `fetch` has one message for all failures. */
@@ -38,8 +40,8 @@ export function mergeFailures(older: NodeFailure | undefined, url: string, newer
   return older !== undefined && older.severity > newer.severity ? older : { url, ...newer };
 }
 
-export function describeFailure({ url, message }: NodeFailure): string {
-  const hasApiPath = url.endsWith("/v1") && message.includes("HTTP 404");
+export function describeFailure({ url, message, httpStatus }: NodeFailure): string {
+  const hasApiPath = url.endsWith("/v1") && httpStatus === 404;
   return `${url}: ${hasApiPath ? "HTTP 404: remove /v1 from the address, because the client adds it" : message}`;
 }
 

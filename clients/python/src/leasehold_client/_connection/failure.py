@@ -6,6 +6,8 @@ import os
 import ssl
 from typing import NamedTuple
 
+from .._selection.responses import ErrorResponse
+
 # From least to most informative. The highest-ranked failure is reported to the user.
 RANK_NO_CONNECTION, RANK_NO_RESPONSE, RANK_BAD_RESPONSE = range(3)
 TIMED_OUT = "request timed out"
@@ -27,14 +29,20 @@ class Failure(NamedTuple):
     node: str
     message: str
     rank: int = RANK_NO_CONNECTION
+    status: int | None = None
+    """The HTTP status, if the failure is a response."""
 
     @property
     def has_doubled_prefix(self) -> bool:
-        return self.node.endswith("/v1") and "HTTP 404" in self.message
+        return self.node.endswith("/v1") and self.status == 404
 
     def __str__(self) -> str:
         message = "HTTP 404: remove /v1 from the address, because the client adds it" if self.has_doubled_prefix else self.message
         return f"{self.node}: {message}" if self.node else message
+
+
+def describe_response(node: str, response: ErrorResponse) -> Failure:
+    return Failure(node, str(response), RANK_BAD_RESPONSE, response.status)
 
 
 def describe_error(node: str, error: Exception) -> Failure:

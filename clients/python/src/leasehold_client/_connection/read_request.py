@@ -13,7 +13,7 @@ from .._selection.constants import GAP_DELAY_MS, PAUSE_MS, PAUSES_MAX, TRY_LOCK_
 from .._selection.responses import FINAL, NEW, SLOW_DOWN, ErrorResponse
 from ..errors import Refused, Unavailable
 from .endpoint import Endpoint
-from .failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure, describe_error
+from .failure import RANK_NO_RESPONSE, TIMED_OUT, Failure, describe_error, describe_response
 from .transport import Transport
 
 T = TypeVar("T")
@@ -103,7 +103,7 @@ class ReadRequest(Generic[T]):
 
     def _handle_error(self, endpoint: Endpoint, error: ErrorResponse, sent_at: float) -> Optional[str]:
         """Returns the verdict. A node that lacks the call or the events has none, because it has not failed."""
-        self._record(Failure(endpoint.url, str(error), RANK_BAD_RESPONSE))
+        self._record(describe_response(endpoint.url, error))
         if error.reason == "REVISION_AHEAD":
             raise EventsGone
         if error.reason == "REVISION_GONE":

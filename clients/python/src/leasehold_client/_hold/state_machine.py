@@ -9,7 +9,7 @@ import math
 from typing import Dict, Mapping, Optional, Tuple
 
 from .._connection.call import HOLD_PATH, RELEASE_PATH, Request
-from .._connection.failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure
+from .._connection.failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure, describe_response
 from .._selection.constants import PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from .._selection.responses import FINAL, NEW, ONGOING, RENEWAL, ErrorResponse
 
@@ -196,7 +196,7 @@ class StateMachine:
         if request is self.current and self.state != HELD and error.classify(request.kind)[0] == FINAL:
             self._apply_final_error(error.reason, response, now)
         else:
-            self.on_failure(number, Failure(request.node, str(error), RANK_BAD_RESPONSE), now)
+            self.on_failure(number, describe_response(request.node, error), now)
 
     def on_failure(self, number: int, failure: Failure, now: float) -> None:
         """Handles a request that has failed and will get no usable response."""

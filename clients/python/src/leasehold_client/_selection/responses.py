@@ -23,7 +23,7 @@ class ErrorResponse:
         self.reason = reason if isinstance(reason, str) else ""
         """Empty unless the response is from a node."""
         self.message = message if message and isinstance(message, str) else self.reason
-        self._status = status
+        self.status = status
         self._body_delay = delay if isinstance(delay, (int, float)) and delay > 0 else 0
         self._header_delay = int(retry_after) * 1000 if re.fullmatch(" *[0-9]{1,9} *", retry_after) else 0
 
@@ -34,19 +34,19 @@ class ErrorResponse:
         """
         if self.reason in ("RATE_LIMITED", "BUSY"):
             return SLOW_DOWN, min(self._body_delay or SLOW_DOWN_DEFAULT_MS, SLOW_DOWN_MAX_MS)
-        if not self.reason and self._status == 429 and kind == NEW:
+        if not self.reason and self.status == 429 and kind == NEW:
             return SLOW_DOWN, min(self._header_delay or SLOW_DOWN_DEFAULT_MS, SLOW_DOWN_MAX_MS)
-        if self.reason and (self._status in _FINAL_STATUSES or self.reason == "LEVEL_TOO_LOW") and kind != RENEWAL:
+        if self.reason and (self.status in _FINAL_STATUSES or self.reason == "LEVEL_TOO_LOW") and kind != RENEWAL:
             return FINAL, 0
         return FAILED, min(self._header_delay, SLOW_DOWN_MAX_MS)
 
     def __str__(self) -> str:
         if self.reason:
-            return f"{self.message} (HTTP {self._status})"
-        if self._status == 429:
+            return f"{self.message} (HTTP {self.status})"
+        if self.status == 429:
             return "HTTP 429 from a proxy, which limits the request rate"
-        if self._status in (502, 503, 504):
-            return f"HTTP {self._status} from a proxy, which has no healthy node at the moment"
-        if self._status == 404:
+        if self.status in (502, 503, 504):
+            return f"HTTP {self.status} from a proxy, which has no healthy node at the moment"
+        if self.status == 404:
             return "HTTP 404 from a proxy or another server: it has no node at the moment, or the address is wrong"
-        return f"HTTP {self._status} from a proxy or another server, not from a Leasehold node"
+        return f"HTTP {self.status} from a proxy or another server, not from a Leasehold node"

@@ -5,6 +5,7 @@ import java.util.Deque;
 import java.util.concurrent.Executor;
 import leasehold.client.internal.common.BoundedExecutor;
 import leasehold.client.internal.selection.Constants;
+import leasehold.client.internal.selection.Response;
 
 /**
  * One IP address of a host, and its connections. The idle HTTP connections are thread-safe; everything else is confined
@@ -50,6 +51,11 @@ public final class Address {
 
     public Failure failure(String message, Failure.Severity severity) {
         return new Failure(host.url.toString(), message, severity);
+    }
+
+    /** Describes a response that is not a usable result of its call. */
+    public Failure badResponse(Response response, String message) {
+        return new Failure(host.url.toString(), message, Failure.Severity.BAD_RESPONSE, response.status());
     }
 
     /** Sends no more requests on the open connections. Pending responses are still accepted. */

@@ -251,7 +251,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     private void onPingResponse(Response response) {
         if (response.status() == 503) {
             cluster.onFailure(address, pingedAt);
-            fail(address.failure(response.describe(), Failure.Severity.BAD_RESPONSE));
+            fail(address.badResponse(response, response.describe()));
         }
     }
 

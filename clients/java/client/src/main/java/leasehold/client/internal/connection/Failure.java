@@ -7,8 +7,13 @@ import java.security.cert.CertPathBuilderException;
 import java.security.cert.CertificateException;
 import javax.net.ssl.SSLException;
 
-/** Describes a failed request for an error message. {@code host} is the configured URL. */
-public record Failure(String host, String message, Severity severity) {
+/**
+ * Describes a failed request for an error message.
+ *
+ * @param host the configured URL
+ * @param status the HTTP status, or 0 if the failure is not a response
+ */
+public record Failure(String host, String message, Severity severity, int status) {
     /** From least to most informative. */
     public enum Severity {
         NO_CONNECTION,
@@ -21,6 +26,10 @@ public record Failure(String host, String message, Severity severity) {
     static final String CLOSED = "connection closed without a response";
     static final String NO_THREAD = "this JVM cannot start a thread or is out of memory";
     static final String MALFORMED = "malformed WebSocket message";
+
+    Failure(String host, String message, Severity severity) {
+        this(host, message, severity, 0);
+    }
 
     /** For common mistakes, the message suggests a fix. */
     static Failure of(String host, Throwable error) {
@@ -44,7 +53,7 @@ public record Failure(String host, String message, Severity severity) {
     }
 
     boolean hasDoubledPrefix() {
-        return host.endsWith("/v1") && message.contains("HTTP 404");
+        return host.endsWith("/v1") && status == 404;
     }
 
     private static String describe(Throwable error) {

@@ -215,7 +215,7 @@ public final class Query {
                 result.complete(response.body());
                 return;
             }
-            worstFailure = worstFailure.merge(address.failure(response.describe(), Failure.Severity.BAD_RESPONSE));
+            worstFailure = worstFailure.merge(address.badResponse(response, response.describe()));
             cluster.readFailure = worstFailure;
             // A node that lacks the call or the events has not failed, but another node may have them.
             switch (response.reason()) {

@@ -288,7 +288,7 @@ final class HoldDriver {
             responder = address();
             var error = hold.onResponse(request, response, end());
             if (!error.isEmpty()) {
-                recordFailure(request, address().failure(error, Failure.Severity.BAD_RESPONSE));
+                recordFailure(request, address().badResponse(response, error));
             } else if (hold.isResponsive()) {
                 worstFailure = Failure.NONE;
             }
