@@ -79,7 +79,7 @@ func describe(err error) (string, Severity) {
 		return err.Error(), NoResponse
 	case errors.Is(err, errMalformed), errors.As(err, new(pingError)):
 		return err.Error(), BadResponse
-	case errors.Is(err, errUnsolicited), strings.Contains(err.Error(), "malformed HTTP response"):
+	case errors.Is(err, errUnsolicited), errors.Is(err, errNotHTTP):
 		return "this port does not serve HTTP (nodes serve HTTP on 7402 by default, and gRPC on 7400)", BadResponse
 	}
 	return err.Error(), NoConnection
