@@ -1,6 +1,6 @@
 import type { Cluster, Node } from "./api.js";
 import { Fragment, h } from "./preact.js";
-import { UNREACHABLE_MESSAGE, type Poll } from "./poll.js";
+import type { Poll } from "./poll.js";
 import { RejectionList } from "./rejections.js";
 import { href } from "./route.js";
 import { StaleNotice, Command, Details, Placeholder } from "./text.js";
@@ -22,8 +22,8 @@ export const isVoid = ({ data, error }: Poll<Cluster>) => !!data && !!error;
 
 const servingNodeName = (cluster: Cluster | undefined) => (cluster ? `Node ${cluster.console.node_id}` : "The node");
 
-function summarizeHealth({ data, error }: Poll<Cluster>): HealthSummary {
-  if (data && error === UNREACHABLE_MESSAGE) return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
+function summarizeHealth({ data, error, isUnreachable }: Poll<Cluster>): HealthSummary {
+  if (data && isUnreachable) return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
   if (data && error) return { tone: "bad", text: `Cluster state unknown: ${error}` };
   if (error) return { tone: "bad", text: error };
   if (!data) return { tone: "dim", text: "Loading…" };
@@ -69,15 +69,15 @@ function NodeBadge({ node }: { node: Node }) {
 }
 
 /** Shown above every view while this node cannot serve locks. */
-export function OutageBanner({ cluster: { data, error } }: { cluster: Poll<Cluster> }) {
+export function OutageBanner({ cluster: { data, error, isUnreachable } }: { cluster: Poll<Cluster> }) {
   if (data && error)
     return (
       <section class="outage" role="alert">
         <h2>
-          {servingNodeName(data)}, which serves this page, {error === UNREACHABLE_MESSAGE ? "is not responding" : "reports an error"}
+          {servingNodeName(data)}, which serves this page, {isUnreachable ? "is not responding" : "reports an error"}
         </h2>
         <p>
-          {error !== UNREACHABLE_MESSAGE && `The last request failed: ${error}. `}
+          {!isUnreachable && `The last request failed: ${error}. `}
           Everything below is out of date. The other nodes may still be working: open the console on one of them, or run{" "}
           <code>leasehold cluster status</code>.{" "}
           <OtherNodeLinks nodes={data.nodes.filter((node) => node.up && node.id !== data.console.node_id)} />

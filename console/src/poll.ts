@@ -11,10 +11,12 @@ export interface Poll<T> {
   queryKey: string;
   /** The error message if the last request failed. */
   error?: string | undefined;
+  /** Whether the last request failed without a response. */
+  isUnreachable: boolean;
   refresh: () => void;
 }
 
-export const UNREACHABLE_MESSAGE = "node unreachable";
+const UNREACHABLE_MESSAGE = "node unreachable";
 const ACCESS_DENIED_MESSAGE = "your token has no access to this namespace: choose another one above";
 /** The interval for endpoints that make the node query all its peers. */
 export const FAN_OUT_POLL_MS = 10_000;
@@ -33,6 +35,7 @@ interface PollState<T> {
   data?: T;
   fetchedAt: number;
   error?: string;
+  isUnreachable?: boolean;
 }
 
 function describeError(error: unknown): string {
@@ -92,8 +95,9 @@ export function usePoll<T extends object>(path: string, body: object | undefined
         const needsSignIn = error instanceof ApiError && error.status === 401;
         if (needsSignIn) signInReason.value = error.message;
         const message = needsSignIn ? "sign-in required" : describeError(error);
+        const isUnreachable = !(error instanceof ApiError);
         // Drop the data before a sign-in, because the next token may have access to other namespaces.
-        setState((before) => ({ ...(before.key === key && !needsSignIn ? before : { key, fetchedAt: 0 }), error: message }));
+        setState((before) => ({ ...(before.key === key && !needsSignIn ? before : { key, fetchedAt: 0 }), error: message, isUnreachable }));
         delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
       } finally {
         isInFlight = false;
@@ -109,6 +113,6 @@ export function usePoll<T extends object>(path: string, body: object | undefined
       refreshEvents.removeEventListener("refresh", poll);
     };
   }, [path, key, intervalMs, token]);
-  const { data, fetchedAt, error }: PollState<T> = state.key === key ? state : { key, fetchedAt: 0 };
-  return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
+  const { data, fetchedAt, error, isUnreachable = false }: PollState<T> = state.key === key ? state : { key, fetchedAt: 0 };
+  return { data, fetchedAt, queryKey: key, error, isUnreachable, refresh: () => refresh.current() };
 }

@@ -1,6 +1,5 @@
 // @generated from console/src by console/build.js. Do not edit.
 import { Fragment, h } from "./preact.js";
-import { UNREACHABLE_MESSAGE } from "./poll.js";
 import { RejectionList } from "./rejections.js";
 import { href } from "./route.js";
 import { StaleNotice, Command, Details, Placeholder } from "./text.js";
@@ -10,8 +9,8 @@ const outageReason = ({ unavailable_reason: reason, leader }) => reason ?? (lead
 const isSick = (node) => node.up && node.catching_up === null && (!!node.problem || node.differs_at !== null);
 export const isVoid = ({ data, error }) => !!data && !!error;
 const servingNodeName = (cluster) => (cluster ? `Node ${cluster.console.node_id}` : "The node");
-function summarizeHealth({ data, error }) {
- if (data && error === UNREACHABLE_MESSAGE)
+function summarizeHealth({ data, error, isUnreachable }) {
+ if (data && isUnreachable)
   return { tone: "bad", text: `${servingNodeName(data)} is unreachable: cluster state unknown` };
  if (data && error)
   return { tone: "bad", text: `Cluster state unknown: ${error}` };
@@ -47,15 +46,15 @@ function NodeBadge({ node }) {
  const state = isSick(node) ? `${node.role} sick` : node.role;
  return (h("i", { class: node.up ? state : "down", title: `node ${node.id}: ${node.up ? state.replace(" ", ", ") : "unreachable"}` }, node.id));
 }
-export function OutageBanner({ cluster: { data, error } }) {
+export function OutageBanner({ cluster: { data, error, isUnreachable } }) {
  if (data && error)
   return (h("section", { class: "outage", role: "alert" },
    h("h2", null,
     servingNodeName(data),
     ", which serves this page, ",
-    error === UNREACHABLE_MESSAGE ? "is not responding" : "reports an error"),
+    isUnreachable ? "is not responding" : "reports an error"),
    h("p", null,
-    error !== UNREACHABLE_MESSAGE && `The last request failed: ${error}. `,
+    !isUnreachable && `The last request failed: ${error}. `,
     "Everything below is out of date. The other nodes may still be working: open the console on one of them, or run",
     " ",
     h("code", null, "leasehold cluster status"),

@@ -2,7 +2,7 @@
 import { call, signInReason, readCredential, ApiError } from "./api.js";
 import { useEffect, useRef, useState } from "./hooks.js";
 import { recordNamespaces } from "./namespaces.js";
-export const UNREACHABLE_MESSAGE = "node unreachable";
+const UNREACHABLE_MESSAGE = "node unreachable";
 const ACCESS_DENIED_MESSAGE = "your token has no access to this namespace: choose another one above";
 export const FAN_OUT_POLL_MS = 10_000;
 const BACKOFF_MS_MAX = 30_000;
@@ -63,7 +63,8 @@ export function usePoll(path, body, intervalMs, options = {}) {
     if (needsSignIn)
      signInReason.value = error.message;
     const message = needsSignIn ? "sign-in required" : describeError(error);
-    setState((before) => ({ ...(before.key === key && !needsSignIn ? before : { key, fetchedAt: 0 }), error: message }));
+    const isUnreachable = !(error instanceof ApiError);
+    setState((before) => ({ ...(before.key === key && !needsSignIn ? before : { key, fetchedAt: 0 }), error: message, isUnreachable }));
     delayMs = Math.min(BACKOFF_MS_MAX, intervalMs * 2 ** ++failures);
    }
    finally {
@@ -80,6 +81,6 @@ export function usePoll(path, body, intervalMs, options = {}) {
    refreshEvents.removeEventListener("refresh", poll);
   };
  }, [path, key, intervalMs, token]);
- const { data, fetchedAt, error } = state.key === key ? state : { key, fetchedAt: 0 };
- return { data, fetchedAt, queryKey: key, error, refresh: () => refresh.current() };
+ const { data, fetchedAt, error, isUnreachable = false } = state.key === key ? state : { key, fetchedAt: 0 };
+ return { data, fetchedAt, queryKey: key, error, isUnreachable, refresh: () => refresh.current() };
 }
