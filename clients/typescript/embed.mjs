@@ -9,7 +9,7 @@ const { outputFiles } = buildSync({
   entryPoints: [join(directory, "thread-main.ts")],
   bundle: true,
   format: "iife",
-  target: "es2022",
+  target: "es2025",
   minify: true,
   write: false,
 });

@@ -55,7 +55,7 @@ test("the built package works for ES modules, CommonJS and TypeScript", async ()
 
     writeFileSync(join(directory, "module.mts"), USAGE_SOURCE);
     writeFileSync(join(directory, "common.cts"), USAGE_SOURCE);
-    // Use the browser's types without those of Node.js.
+    // Use the browser's types without those of Node.js. An application may have an older target than the package.
     const options = ["--noEmit", "--strict", "--target", "ES2022", "--lib", "ES2022,DOM", "--types", ""];
     const check = (...more: string[]) =>
       run(process.execPath, [`${PACKAGE}node_modules/typescript/bin/tsc`, ...options, ...more], directory);
