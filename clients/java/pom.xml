@@ -45,6 +45,7 @@
     <project.build.outputTimestamp>2026-01-01T00:00:00Z</project.build.outputTimestamp>
     <junit.version>6.1.3</junit.version>
     <shedlock.version>7.10.1</shedlock.version>
+    <spring-context.version>7.1.1</spring-context.version>
     <spring-integration.version>7.2.1</spring-integration.version>
     <spring-boot.version>4.2.1</spring-boot.version>
   </properties>

@@ -25,7 +25,7 @@
       <!-- ShedLock also runs without Spring. -->
       <groupId>org.springframework</groupId>
       <artifactId>spring-context</artifactId>
-      <version>7.1.1</version>
+      <version>${spring-context.version}</version>
       <optional>true</optional>
     </dependency>
   </dependencies>

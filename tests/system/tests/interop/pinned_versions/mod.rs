@@ -25,9 +25,11 @@ const DOCUMENTED_NAMES: [(&str, &str); 14] = [
 ];
 
 /// Maps names in the versions file to properties in the Java client's POM.
-const JAVA_POM_PROPERTIES: [(&str, &str); 2] = [
+const JAVA_POM_PROPERTIES: [(&str, &str); 4] = [
     ("net.javacrumbs.shedlock:shedlock-provider-redis-spring", "shedlock.version"),
+    ("org.springframework:spring-context", "spring-context.version"),
     ("org.springframework.integration:spring-integration-redis", "spring-integration.version"),
+    ("org.springframework.boot:spring-boot-starter-data-jpa", "spring-boot.version"),
 ];
 
 fn read_repo_file(path: &str) -> Result<String> {
@@ -59,7 +61,7 @@ fn manifests_and_docs_match_pinned_versions() -> Result<()> {
             "no go.mod has {name} {version}"
         );
     }
-    let maven = parse_table(&versions, "maven");
+    let maven = [parse_table(&versions, "maven"), parse_table(&versions, "maven-frameworks")].concat();
     let project = read_repo_file("clients/java/pom.xml")?;
     for (name, property) in JAVA_POM_PROPERTIES {
         let (_, version) = maven.iter().find(|pin| pin.0 == name).with_context(|| format!("{name} is not pinned"))?;
