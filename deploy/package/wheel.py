@@ -40,6 +40,7 @@ def build(binary: Binary) -> tuple[str, bytes]:
     """Name and content of the wheel. The binary needs no C library, so any Linux will do."""
     platforms = [f"manylinux2014_{binary.machine}", f"musllinux_1_1_{binary.machine}"]
     information = f"{PROJECT}-{binary.version}.dist-info"
+    # The wheel contains no Python code, so it does not require the version that the client does.
     metadata = f"""Metadata-Version: 2.1
 Name: {PROJECT.replace("_", "-")}
 Version: {binary.version}
