@@ -7,8 +7,9 @@ import gc
 import sys
 import threading
 import unittest
+from collections.abc import AsyncGenerator, Coroutine
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, AsyncGenerator, Coroutine
+from typing import Any
 
 import dev_node
 from leasehold_client import AsyncLock, AsyncLocks, LeaseholdError, LockLost, Locks, current_lock

@@ -5,14 +5,12 @@ request before the block ends. Each request has its own `contextvars` context, s
 A context that is copied during a hold inherits it.
 """
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import threading
 import weakref
+from collections.abc import Iterable, Mapping, MutableMapping
 from contextvars import ContextVar
-from typing import FrozenSet, Iterable, List, Mapping, MutableMapping, Optional, Set, Tuple
 
 from ._adapters.green_threads import current_green_thread
 from ._common.async_wait import running_loop
@@ -35,9 +33,9 @@ class Actor:
         self._kind = kind
         self.number = next(_actor_numbers)
         self._name = f"{kind}-{self.number}"
-        self._holds: Set[Hold] = set()
+        self._holds: set[Hold] = set()
 
-    def pending_releases(self) -> List[Hold]:
+    def pending_releases(self) -> list[Hold]:
         """Returns the holds that have ended but whose removal no node has confirmed. Discards removed and inherited holds."""
         pending = []
         for hold in self._holds.copy():
@@ -47,7 +45,7 @@ class Actor:
                 pending.append(hold)
         return pending
 
-    def releases_to_await(self) -> List[Hold]:
+    def releases_to_await(self) -> list[Hold]:
         """Returns the pending releases to wait for briefly, so that the actor can keep its name.
 
         Background releases are included only if the actor has other active holds.
@@ -67,7 +65,7 @@ class Actor:
             active = {thread: entry for thread, entry in _context_holds.get({}).items() if _any_active(entry[1])}
             _context_holds.set({**active, current_thread_actor(): (self, frozenset(self._holds))})
 
-    def has_active_holds_besides(self, holds: FrozenSet[Hold]) -> bool:
+    def has_active_holds_besides(self, holds: frozenset[Hold]) -> bool:
         return _any_active(self._holds - holds)
 
 
@@ -75,16 +73,16 @@ def _any_active(holds: Iterable[Hold]) -> bool:
     return any(not hold.is_inherited and hold.state() in (WAITING, HELD) for hold in holds)
 
 
-_actors: "MutableMapping[object, Actor]" = weakref.WeakKeyDictionary()
+_actors: MutableMapping[object, Actor] = weakref.WeakKeyDictionary()
 # For each thread: the actor of this context's latest `with` block on that thread, and the holds that the actor had then.
-_context_holds: ContextVar[Mapping[Actor, Tuple[Actor, FrozenSet[Hold]]]] = ContextVar("leasehold_holds")
+_context_holds: ContextVar[Mapping[Actor, tuple[Actor, frozenset[Hold]]]] = ContextVar("leasehold_holds")
 
 
 def actor_of(owner: object, kind: str) -> Actor:
     return _actors.get(owner) or _actors.setdefault(owner, Actor(kind))
 
 
-def current_task_actor() -> Optional[Actor]:
+def current_task_actor() -> Actor | None:
     """Returns the actor for the current task, if any, even for the blocking API: tasks that share a thread must not share a lock."""
     loop = running_loop()
     task = asyncio.current_task(loop) if loop else None

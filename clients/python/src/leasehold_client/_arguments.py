@@ -1,12 +1,10 @@
 """Builds and validates the lock names and durations that users pass in."""
 
-from __future__ import annotations
-
 import math
-from typing import Hashable, List, Mapping, Union
+from collections.abc import Hashable, Mapping
 
-Name = Union[str, int]
-Named = Union[Name, Mapping[str, object]]
+Name = str | int
+Named = Name | Mapping[str, object]
 """A lock name, or the result of `shared` or `permits`."""
 
 
@@ -47,7 +45,7 @@ def lock_key(lock: Named) -> Hashable:
     return lock_name(lock), fields.get("mode") == "shared", fields.get("permits"), fields.get("limit")
 
 
-def covered_locks(held: List[Named]) -> List[Named]:
+def covered_locks(held: list[Named]) -> list[Named]:
     """Returns the requests that can re-enter `held`. An exclusive lock also covers a shared request."""
     return held + [shared(lock_name(lock)) for lock in held if lock_key(lock) == lock_key(lock_name(lock))]
 

@@ -1,12 +1,12 @@
 """The asyncio API."""
 
-from __future__ import annotations
-
 import asyncio
+import builtins
 import functools
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from types import TracebackType
-from typing import Any, Awaitable, Callable, List, Literal, Optional, ParamSpec, Tuple, Type, TypeVar, cast
+from typing import Any, Literal, cast
 
 from ._actor import RELEASE_WAIT_S, Actor, actor_of
 from ._arguments import Name, Named
@@ -25,10 +25,6 @@ from ._thread_call import call_in_thread
 from ._watch import AsyncWatch
 from .errors import LeaseholdError, LockLost
 
-Function = TypeVar("Function", bound=Callable[..., Awaitable[Any]])
-Arguments = ParamSpec("Arguments")
-Result = TypeVar("Result")
-
 
 class AsyncLocks(BaseLocks):
     """A Leasehold client for asyncio."""
@@ -36,16 +32,16 @@ class AsyncLocks(BaseLocks):
     def lock(
         self,
         *names: Named,
-        timeout: Optional[float] = None,
-        ttl: Optional[float] = None,
+        timeout: float | None = None,
+        ttl: float | None = None,
         metadata: str = "",
         lock_delay: float = 0.0,
         at_least: float = 0.0,
         min_hold: float = 0.0,
         value: str = "",
         reentrant: bool = False,
-        max_hold: Optional[float] = None,
-    ) -> "AsyncLock":
+        max_hold: float | None = None,
+    ) -> AsyncLock:
         """Describes a lock, or several to acquire atomically. Use it in `async with`, as a decorator, or via `acquire` and `release`.
 
         Call it for each use. `Locks.lock` describes the options.
@@ -56,11 +52,11 @@ class AsyncLocks(BaseLocks):
         """Reads the state of a lock without acquiring it."""
         return await Reader(self, name).get().wait_async()
 
-    async def list(self, prefix: str = "") -> List[LockInfo]:
+    async def list(self, prefix: str = "") -> builtins.list[LockInfo]:
         """Reads the locks that are in use and whose names start with `prefix`, sorted by name."""
         return await Reader(self, prefix, is_prefix=True).list().wait_async()
 
-    async def leader(self, name: Name) -> Optional[Holder]:
+    async def leader(self, name: Name) -> Holder | None:
         """Returns the exclusive holder of a lock, or None."""
         return (await self.get(name)).leader
 
@@ -72,7 +68,7 @@ class AsyncLocks(BaseLocks):
         """Like `watch`, for all locks whose names start with `prefix`."""
         return AsyncWatch(Reader(self, prefix, is_prefix=True).watch())
 
-    def watch_leader(self, name: Name) -> AsyncWatch[Optional[Holder]]:
+    def watch_leader(self, name: Name) -> AsyncWatch[Holder | None]:
         """Yields the current leader or None, and then changes. A leader that is replaced quickly may be skipped."""
         return AsyncWatch(Reader(self, name).watch_leader())
 
@@ -116,8 +112,8 @@ class AsyncLock(BaseLock):
     cancelled it keep that block's token, and their checks fail.
     """
 
-    _lost: Optional[Loss] = None
-    _scopes: Tuple[LossScope, ...] = ()
+    _lost: Loss | None = None
+    _scopes: tuple[LossScope, ...] = ()
     """One for each running `async with` block of this object, outermost first."""
 
     @property
@@ -166,7 +162,9 @@ class AsyncLock(BaseLock):
             await wait_until_set(hold.done, timeout)  # On timeout or cancellation, the release continues in the background.
         self._check_release(hold)
 
-    async def to_thread(self, function: Callable[Arguments, Result], /, *args: Arguments.args, **kwargs: Arguments.kwargs) -> Result:
+    async def to_thread[**Arguments, Result](
+        self, function: Callable[Arguments, Result], /, *args: Arguments.args, **kwargs: Arguments.kwargs
+    ) -> Result:
         """Like `asyncio.to_thread`, but keeps the lock until `function` has returned, because a thread cannot be cancelled.
 
         A cancellation, including a timeout or a loss, is raised only after that, with the function's exception as its cause. A function
@@ -181,7 +179,7 @@ class AsyncLock(BaseLock):
             raise LeaseholdError(f"{self}: the lock has not been acquired")
         return await call_in_thread(hold, functools.partial(function, *args, **kwargs))
 
-    async def __aenter__(self) -> "AsyncLock":
+    async def __aenter__(self) -> AsyncLock:
         _check_loop()
         task = asyncio.current_task()
         actor = actor_of(task, "task") if task else None
@@ -195,9 +193,7 @@ class AsyncLock(BaseLock):
             self._scopes += (LossScope(self._hold, task, self._handle),)
         return self
 
-    async def __aexit__(
-        self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]
-    ) -> None:
+    async def __aexit__(self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         scope = self._scopes[-1] if self._scopes else None
         self._scopes = self._scopes[:-1]
         loss = scope.close(error) if scope else None
@@ -214,7 +210,7 @@ class AsyncLock(BaseLock):
         if loss:
             raise loss
 
-    def __call__(self, function: Function) -> Function:
+    def __call__[Function: Callable[..., Awaitable[Any]]](self, function: Function) -> Function:
         """Decorates an `async def`, so that each call runs under the lock. It gets its token from `current_lock`."""
         reject_generator(function)
 
@@ -230,7 +226,7 @@ class AsyncLock(BaseLock):
         """Logs on another thread, because a blocked handler would keep every task of the event loop from seeing a loss."""
         hold.warn_in_background(message)
 
-    def _caller_hold(self) -> Optional[Hold]:
+    def _caller_hold(self) -> Hold | None:
         """A block that the client cancels cannot wait for its threads. They must not pass a check with the hold of the next block."""
         return outlived_hold(self._handle) or self._hold
 
@@ -244,7 +240,7 @@ class AsyncLock(BaseLock):
             with suppress(ValueError):  # An earlier attempt may have removed it.
                 self._holds.remove(hold)
 
-    async def _acquire(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
+    async def _acquire(self, actor: Actor | None) -> LeaseholdError | None:
         self._detach_interrupted_hold()
         if self._is_reentrant and self._reenter(is_with_block=actor is not None):
             return None

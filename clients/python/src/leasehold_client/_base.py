@@ -1,13 +1,12 @@
 """The base class of the blocking and asyncio locks: their options and state."""
 
-from __future__ import annotations
-
 import inspect
 import math
 import sys
 import threading
+from collections.abc import Callable, Hashable, Mapping, Sequence
 from contextlib import suppress
-from typing import Any, Callable, FrozenSet, Hashable, List, Mapping, Optional, Sequence, Tuple, Type, TypeVar
+from typing import Any
 
 from ._actor import Actor, current_actor, current_task_actor, current_thread_actor
 from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
@@ -23,8 +22,6 @@ from ._hold.state_machine import FAILED_STATUS, HELD, LOST, WAITING
 from ._reentry import Reentry, context_reentries
 from .errors import LeaseholdError, NotAcquired
 
-LockType = TypeVar("LockType", bound="BaseLock")
-
 # How often a wait for `at_least` reads the clock, because timers stop while the machine is suspended.
 CLOCK_CHECK_S = 1.0
 # A longer timeout is treated as unlimited, because it may not fit in a float.
@@ -34,28 +31,28 @@ TIMEOUT_S_MAX = 10**12
 class BaseLock:
     """The state and logic shared by `Lock` and `AsyncLock`."""
 
-    _hold: Optional[Hold] = None
-    _reentry: Optional[Reentry] = None
+    _hold: Hold | None = None
+    _reentry: Reentry | None = None
     _is_with_block = False
     """Whether the lock was acquired by a `with` statement."""
-    _next_loss: Optional[Latch] = None
+    _next_loss: Latch | None = None
     """The latch of a `lost` event that was read before the lock was granted. It follows later acquires until it is set."""
-    _earlier_error: Optional[BaseException] = None
+    _earlier_error: BaseException | None = None
     """The exception that the program was handling when it entered this object's outermost block."""
 
     def __init__(
         self,
         connected: BaseLocks,
         names: Sequence[Named],
-        timeout: Optional[float],
-        ttl: Optional[float],
+        timeout: float | None,
+        ttl: float | None,
         metadata: str,
         lock_delay: float,
         at_least: float = 0.0,
         min_hold: float = 0.0,
         value: str = "",
         reentrant: bool = False,
-        max_hold: Optional[float] = None,
+        max_hold: float | None = None,
     ) -> None:
         if not names:
             raise ValueError("missing lock name, as in locks.lock('orders')")
@@ -79,8 +76,8 @@ class BaseLock:
         self._metadata, self._lock_delay, self._at_least = metadata, lock_delay, at_least
         self._min_hold, self._value, self._is_reentrant = min_hold, value, reentrant
         self._max_hold = max_hold if max_hold and max_hold <= TIMEOUT_S_MAX else math.inf
-        self._holds: List[Hold] = []
-        self._blocks: List[int] = []
+        self._holds: list[Hold] = []
+        self._blocks: list[int] = []
         """The thread or task of each running `with` block of this object, as an `Actor.number`."""
         self._handle = object()
         """Identifies this object in a `Reentry`, where a reference to it would prevent `__del__`."""
@@ -92,7 +89,7 @@ class BaseLock:
                 self._hold.end_block(FAILED_STATUS)
             self._hold.release()
 
-    def __reduce__(self) -> Tuple[object, ...]:
+    def __reduce__(self) -> tuple[object, ...]:
         """Pickles only the lock's options. The receiving process must acquire the lock itself."""
         if self._hold and self._hold.state() in (WAITING, HELD):
             raise TypeError(f"{self}: a held lock cannot be pickled; pass its token, or a lock that is not held")
@@ -154,7 +151,7 @@ class BaseLock:
         if loss:
             raise loss
 
-    def _caller_hold(self) -> Optional[Hold]:
+    def _caller_hold(self) -> Hold | None:
         """Returns the hold whose token and state the calling thread or task sees."""
         return self._hold
 
@@ -193,7 +190,7 @@ class BaseLock:
         self._attach(reentry.hold, is_with_block, reentry)
         return reentry.enter(self._handle)
 
-    def _reentry_keys(self, locks: List[Named]) -> FrozenSet[Hashable]:
+    def _reentry_keys(self, locks: list[Named]) -> frozenset[Hashable]:
         """The keys include the task and the thread or green thread, because others may have a copy of the context."""
         task = current_task_actor()
         return frozenset((self._client, task and task.number, current_thread_actor().number, lock_key(lock)) for lock in locks)
@@ -243,7 +240,7 @@ class BaseLock:
         if not self._blocks:
             self._earlier_error = None
 
-    def _end_block(self, error: Optional[BaseException], is_cancelled_by_loss: bool = False) -> bool:
+    def _end_block(self, error: BaseException | None, is_cancelled_by_loss: bool = False) -> bool:
         """Sets the exit status of the release, if this is the outermost block. Returns whether the block must call `release`.
 
         An interrupt may have ended a wait for work on another thread, and that work goes on. The lock then stays held.
@@ -265,31 +262,31 @@ class BaseLock:
             self._reentry.leave(self._handle)
         return False
 
-    def _skip_at_least(self, error: Optional[BaseException]) -> None:
+    def _skip_at_least(self, error: BaseException | None) -> None:
         """Releases the lock immediately if `error` is an interrupt, an exit or a cancellation."""
         if self._at_least and self._hold and not self._hold.is_background_release and error and not isinstance(error, Exception):
             if not (self._reentry and self._reentry.is_shared(self._handle)):
                 self._hold.release()
 
-    def _raise_if_cut_short(self, error: Optional[BaseException]) -> None:
+    def _raise_if_cut_short(self, error: BaseException | None) -> None:
         """Raises in a forked child, and on a daemon thread that the exit is stopping. Their `with` blocks must not look complete."""
         if error is None and self._hold and self._hold.is_stopped and threading.current_thread().daemon:
             raise SystemExit
         if self._hold and self._hold.is_inherited:
             raise self._hold.error()
 
-    def _copy_as(self, lock_type: Type[LockType]) -> LockType:
+    def _copy_as[LockType: BaseLock](self, lock_type: type[LockType]) -> LockType:
         """Returns a new, unacquired lock with the same options."""
         return lock_type(*self._arguments())
 
-    def _arguments(self) -> Tuple[Any, ...]:
+    def _arguments(self) -> tuple[Any, ...]:
         options = self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least, self._min_hold, self._value
         return self._client, self._names, *options, self._is_reentrant, self._max_hold
 
     def __str__(self) -> str:
         return ", ".join(lock_name(name) for name in self._names)
 
-    def _new_hold(self, actor: Optional[Actor]) -> Hold:
+    def _new_hold(self, actor: Actor | None) -> Hold:
         """Creates a hold without starting it, so that the caller can release it no matter when an interrupt arrives."""
         current_engine, cluster, fields = self._client.cluster()
         body = {"locks": self._names, **fields}
@@ -314,7 +311,7 @@ class BaseLock:
             actor.add_hold(hold)
         return hold
 
-    def _attach(self, hold: Hold, is_with_block: bool, reentry: Optional[Reentry] = None) -> None:
+    def _attach(self, hold: Hold, is_with_block: bool, reentry: Reentry | None = None) -> None:
         """Makes `hold` this object's current hold, or raises if the object is in use. If calls race, the first to append wins.
 
         `token` and `check` read the current hold. A holder that has stalled and lost its lock would pass both with its successor's hold,
@@ -357,7 +354,7 @@ def reject_generator(function: Callable[..., object]) -> None:
         raise TypeError(f"{function.__name__} is a generator, so its body would run without the lock: use `with` inside it")
 
 
-def is_timeout(error: Optional[LeaseholdError]) -> bool:
+def is_timeout(error: LeaseholdError | None) -> bool:
     """Returns whether the wait timed out, so that the request still has to leave the queue."""
     return isinstance(error, NotAcquired) and error.reason == "timeout"
 

@@ -1,11 +1,10 @@
 """The base class of the blocking and asyncio clients."""
 
-from __future__ import annotations
-
 import inspect
 import os
 import platform
-from typing import Any, Dict, Iterable, Mapping, Optional, Sequence, Tuple, Union
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
 
 from ._arguments import check_ttl
 from ._common.latch import Latch
@@ -20,20 +19,20 @@ from ._report import Hook
 class BaseLocks:
     """Connection settings, and the defaults for all locks acquired with them."""
 
-    _connection: Optional[Tuple[Engine, Cluster, Dict[str, object]]] = None
+    _connection: tuple[Engine, Cluster, dict[str, object]] | None = None
     """The most recently used engine, its cluster for these settings, and the request fields that all holds share."""
-    _on_lock: Optional[Hook] = None
+    _on_lock: Hook | None = None
 
     def __init__(
         self,
-        nodes: Union[str, Sequence[str], None] = None,
+        nodes: str | Sequence[str] | None = None,
         *,
-        namespace: Optional[str] = None,
-        token: Optional[str] = None,
-        tls_ca: Optional[str] = None,
-        owner: Optional[str] = None,
+        namespace: str | None = None,
+        token: str | None = None,
+        tls_ca: str | None = None,
+        owner: str | None = None,
         ttl: float = 30.0,
-        on_lock: Optional[Hook] = None,
+        on_lock: Hook | None = None,
     ) -> None:
         """`nodes` is a list, or a comma-separated string, of `[http://|https://]HOST[:PORT][/PREFIX]`.
 
@@ -75,7 +74,7 @@ class BaseLocks:
         check_token(token, self._nodes)
         return token
 
-    def __getstate__(self) -> Dict[str, object]:
+    def __getstate__(self) -> dict[str, object]:
         """Pickles only the settings. The receiving process opens its own connections."""
         return {**vars(self), "_nodes": [str(node) for node in self._nodes], "_connection": None}
 
@@ -83,7 +82,7 @@ class BaseLocks:
         vars(self).update(state)
         self._nodes = load_nodes(state["_nodes"], self._tls_ca, self._token)
 
-    def cluster(self) -> Tuple[Engine, Cluster, Dict[str, object]]:
+    def cluster(self) -> tuple[Engine, Cluster, dict[str, object]]:
         """Returns this process's engine, its cluster for these settings, and the request fields that all holds share."""
         current_engine, connection = engine(), self._connection
         if connection and connection[0] is current_engine:
@@ -97,7 +96,7 @@ class BaseLocks:
         if settings not in current_engine.clusters:
             transport = Transport(self._nodes, AccessToken(self._token, self._read_token), current_engine.track_socket)
             current_engine.clusters.setdefault(settings, Cluster(transport))
-        fields: Dict[str, object] = {"owner": self._owner or default_owner()}
+        fields: dict[str, object] = {"owner": self._owner or default_owner()}
         if self._namespace:
             fields["namespace"] = self._namespace
         self._connection = connection = current_engine, current_engine.clusters[settings], fields

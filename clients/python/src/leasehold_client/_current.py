@@ -1,23 +1,20 @@
 """Gives a decorated function the lock that its call runs under."""
 
-from __future__ import annotations
-
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Optional, Tuple, Union
 
 from ._arguments import Name, normalize_name
 from .errors import LeaseholdError
 
-if TYPE_CHECKING:
-    from ._async import AsyncLock
-    from ._sync import Lock
+# These modules import this one. Only annotations use the names, but `inspect.signature` evaluates those.
+lazy from ._async import AsyncLock
+lazy from ._sync import Lock
 
 
 class DecoratedCall:
     """One call of a decorated function. `lock` is cleared when it returns, because copies of its context can outlive it."""
 
-    def __init__(self, lock: Union[Lock, AsyncLock]) -> None:
-        self.lock: Optional[Union[Lock, AsyncLock]] = lock
+    def __init__(self, lock: Lock | AsyncLock) -> None:
+        self.lock: Lock | AsyncLock | None = lock
 
     def __enter__(self) -> None:
         context_calls.set((self, *(outer for outer in context_calls.get() if outer.lock)))
@@ -27,10 +24,10 @@ class DecoratedCall:
 
 
 # Innermost first.
-context_calls: ContextVar[Tuple[DecoratedCall, ...]] = ContextVar("leasehold_decorated_calls", default=())
+context_calls: ContextVar[tuple[DecoratedCall, ...]] = ContextVar("leasehold_decorated_calls", default=())
 
 
-def current_lock(name: Name) -> Union[Lock, AsyncLock]:
+def current_lock(name: Name) -> Lock | AsyncLock:
     """Returns the lock `name` that a decorator holds for the current call, as `with ... as lock` would.
 
     Use it for the fencing token, the slot and `check`. If the decorator names several locks, use `tokens[name]`. After a loss, the call

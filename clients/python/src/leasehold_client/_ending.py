@@ -1,11 +1,9 @@
 """Classifies the ending of a `with` block. docs/reference/clients.md has the rules, under "Exit status" and "Exit"."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
+from collections.abc import Iterable
 from types import FrameType
-from typing import Dict, Iterable, List, Optional
 
 from ._adapters.green_threads import is_green_thread_cancellation
 from ._hold.state_machine import FAILED_STATUS, SUCCESS_STATUS
@@ -13,7 +11,7 @@ from ._loss_scope import is_in_cancelled_block
 from .errors import LockLost
 
 
-def exit_status_of(error: Optional[BaseException], is_exiting: bool) -> Optional[int]:
+def exit_status_of(error: BaseException | None, is_exiting: bool) -> int | None:
     """`error` has ended the block. `is_exiting` means that the program's exit has signaled the block to stop.
 
     Returns None if the block was stopped on request, because it has then neither succeeded nor failed.
@@ -41,13 +39,13 @@ def is_interrupt(errors: Iterable[BaseException], is_exiting: bool) -> bool:
     return any(_is_interrupt_signal(error, is_exiting) for error in errors)
 
 
-def related_errors(error: Optional[BaseException], earlier: Optional[BaseException] = None) -> List[BaseException]:
+def related_errors(error: BaseException | None, earlier: BaseException | None = None) -> list[BaseException]:
     """Returns `error` with its causes, contexts and group members. They can form a cycle.
 
     A handler or a failed cleanup may have replaced an interrupt with another exception, so all that led to `error` count. `earlier` is the
     exception that the program was handling when the block began. It is the context of every error in the block, but has not ended it.
     """
-    found: Dict[int, BaseException] = {}
+    found: dict[int, BaseException] = {}
     pending = [error]
     while pending:
         part = pending.pop()
@@ -83,7 +81,7 @@ def is_runner_closing() -> bool:
     return frame is not None and frame.f_code.co_name == "_cancel_all_tasks"
 
 
-def _runner_frame() -> Optional[FrameType]:
+def _runner_frame() -> FrameType | None:
     frame = inspect.currentframe()
     while frame and frame.f_globals.get("__name__") != "asyncio.runners":
         frame = frame.f_back

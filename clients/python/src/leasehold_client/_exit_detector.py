@@ -1,12 +1,10 @@
 """Decides whether the program is exiting after it has interrupted a block. Only then is the block's lock renewed."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import threading
+from collections.abc import AsyncGenerator, Callable, Iterable
 from contextlib import suppress
-from typing import AsyncGenerator, Callable, Iterable
 
 from ._common.async_wait import running_loop
 from ._ending import is_runner_closing, related_errors

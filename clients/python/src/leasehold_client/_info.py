@@ -1,9 +1,8 @@
 """The results of reads and watches, and their conversion from JSON. Times are in seconds."""
 
-from __future__ import annotations
-
+from collections.abc import Mapping
 from dataclasses import dataclass
-from typing import Any, Mapping, Optional, Tuple
+from typing import Any
 
 Json = Mapping[str, Any]
 
@@ -16,9 +15,9 @@ class Holder:
     token: int
     mode: str
     """`exclusive`, `shared` or `permits`."""
-    permits: Optional[int]
-    limit: Optional[int]
-    slot: Optional[int]
+    permits: int | None
+    limit: int | None
+    slot: int | None
     value: str
     """The published value. If another client stored bytes that are not UTF-8, `value.encode(errors="surrogateescape")` returns them."""
     metadata: str
@@ -36,9 +35,9 @@ class Reservation:
     owner: str
     token: int
     mode: str
-    permits: Optional[int]
-    limit: Optional[int]
-    slot: Optional[int]
+    permits: int | None
+    limit: int | None
+    slot: int | None
     left: float
 
 
@@ -47,11 +46,11 @@ class LockInfo:
     """The state of a lock when it was read."""
 
     name: str
-    holders: Tuple[Holder, ...]
+    holders: tuple[Holder, ...]
     """At most the first 1,000 of `holder_count` holders."""
     holder_count: int
     waiter_count: int
-    reservations: Tuple[Reservation, ...]
+    reservations: tuple[Reservation, ...]
     delay_left: float
     """The remaining lock delay."""
     revision: int
@@ -66,7 +65,7 @@ class LockInfo:
         return not (self.holder_count or self.waiter_count or self.reservations or self.delay_left)
 
     @property
-    def leader(self) -> Optional[Holder]:
+    def leader(self) -> Holder | None:
         """The exclusive holder, if there is one."""
         return next((holder for holder in self.holders if holder.mode == "exclusive"), None)
 
@@ -83,7 +82,7 @@ class LockEvent:
     revision: str
     name: str = ""
     owner: str = ""
-    token: Optional[int] = None
+    token: int | None = None
     mode: str = ""
     reason: str = ""
     note: str = ""

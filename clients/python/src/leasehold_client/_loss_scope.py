@@ -1,12 +1,11 @@
 """Cancels an `async with` block when its lock is lost, the way `asyncio.timeout` does when its time is up."""
 
-from __future__ import annotations
-
 import asyncio
 import weakref
+from collections.abc import Iterator
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import Any, Iterator, Optional
+from typing import Any
 
 from ._hold.hold import Hold
 from ._hold.state_machine import LOST
@@ -16,7 +15,7 @@ from ._hold.state_machine import LOST
 WAKE_ITERATIONS = 3
 
 # The scope of the latest block that this context has entered or inherited. A copy that was made in a block keeps it after the block's end.
-_context_scope: ContextVar[Optional[LossScope]] = ContextVar("leasehold_loss_scope", default=None)
+_context_scope: ContextVar[LossScope | None] = ContextVar("leasehold_loss_scope", default=None)
 
 
 class LossScope:
@@ -39,7 +38,7 @@ class LossScope:
         _context_scope.set(self)
         hold.loss_detected.add_callback(self._on_loss)
 
-    def close(self, error: Optional[BaseException]) -> Optional[BaseException]:
+    def close(self, error: BaseException | None) -> BaseException | None:
         """Ends the scope of a block that `error` has ended. Returns the LockLost to raise instead, if any."""
         self._is_open = False
         self._outer = _nearest_open(self._outer)  # Blocks that overlap without nesting must not form an endless chain.
@@ -53,7 +52,7 @@ class LossScope:
             return self._loss_from(asyncio.CancelledError())
         return loss
 
-    def _undo_cancellation(self, error: Optional[BaseException]) -> Optional[BaseException]:
+    def _undo_cancellation(self, error: BaseException | None) -> BaseException | None:
         """Returns the LockLost that replaces the client's cancellation, if that has ended the block."""
         task = self._task()
         if not (self.has_cancelled and task):
@@ -115,7 +114,7 @@ def enclosing_holds() -> Iterator[Hold]:
     return (scope._hold for scope in _open_scopes(_context_scope.get()))
 
 
-def outlived_hold(handle: object) -> Optional[Hold]:
+def outlived_hold(handle: object) -> Hold | None:
     """Returns the hold of the block that has started the calling task or thread, if that block has ended without waiting for it.
 
     That is a block that the client has cancelled or interrupted, or whose `to_thread` functions still run. A task that any other block has
@@ -134,14 +133,14 @@ def forget_ended_blocks() -> None:
     _context_scope.set(_nearest_open(_context_scope.get()))
 
 
-def _open_scopes(scope: Optional[LossScope]) -> Iterator[LossScope]:
+def _open_scopes(scope: LossScope | None) -> Iterator[LossScope]:
     """Yields `scope` and the scopes around it, innermost first, without those that have ended."""
     while scope := _nearest_open(scope):
         yield scope
         scope = scope._outer
 
 
-def _nearest_open(scope: Optional[LossScope]) -> Optional[LossScope]:
+def _nearest_open(scope: LossScope | None) -> LossScope | None:
     while scope and not scope._is_open:
         scope = scope._outer
     return scope

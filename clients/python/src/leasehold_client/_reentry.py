@@ -1,25 +1,23 @@
 """Counts the acquires of a reentrant lock. The cluster sees only the first acquire and the last release."""
 
-from __future__ import annotations
-
+from collections.abc import Hashable
 from contextlib import suppress
 from contextvars import ContextVar
-from typing import FrozenSet, Hashable, List, Tuple
 
 from ._hold.hold import Hold
 from ._hold.state_machine import HELD
 
 # The reentrant holds that this context has acquired or inherited. The value is immutable, because copies of a context share it.
-context_reentries: ContextVar[Tuple[Reentry, ...]] = ContextVar("leasehold_reentries", default=())
+context_reentries: ContextVar[tuple[Reentry, ...]] = ContextVar("leasehold_reentries", default=())
 
 
 class Reentry:
     """The unreleased acquires that share one hold. Only the thread or task that acquired it may enter; any thread may leave."""
 
-    def __init__(self, hold: Hold, keys: FrozenSet[Hashable], handle: object, min_hold: float) -> None:
+    def __init__(self, hold: Hold, keys: frozenset[Hashable], handle: object, min_hold: float) -> None:
         """`keys` are the requests that can re-enter. `handle` identifies the lock object, so that it can only undo its own acquires."""
         self.hold, self._keys, self.min_hold = hold, keys, min_hold
-        self._handles: List[object] = [handle]
+        self._handles: list[object] = [handle]
 
     @property
     def is_active(self) -> bool:
@@ -27,7 +25,7 @@ class Reentry:
         hold = self.hold
         return bool(self._handles) and hold.is_in_use and not hold.is_inherited and (hold.was_granted or not hold.settled.is_set)
 
-    def covers(self, keys: FrozenSet[Hashable]) -> bool:
+    def covers(self, keys: frozenset[Hashable]) -> bool:
         return keys <= self._keys and self.hold.settled.is_set and self.hold.was_granted
 
     def enter(self, handle: object) -> bool:

@@ -1,9 +1,8 @@
 """Reports for the `on_lock` hook."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Callable, Literal, Optional, Tuple
+from typing import Literal
 
 Outcome = Literal["acquired", "busy", "cancelled", "failed", "released", "lost"]
 
@@ -12,13 +11,13 @@ Outcome = Literal["acquired", "busy", "cancelled", "failed", "released", "lost"]
 class LockReport:
     """The end of an acquire (`acquired`, `busy`, `cancelled`, `failed`) or of a held lock (`released`, `lost`)."""
 
-    names: Tuple[str, ...]
+    names: tuple[str, ...]
     outcome: Outcome
     wait_time: float
     """The duration of the acquire, in seconds."""
-    hold_time: Optional[float] = None
+    hold_time: float | None = None
     """The seconds from the grant to the release or loss. None at the end of an acquire."""
-    loss_reason: Optional[str] = None
+    loss_reason: str | None = None
     """The `reason` of `LockLost`, if the outcome is `lost`."""
 
     @property

@@ -1,12 +1,12 @@
 """The blocking API."""
 
-from __future__ import annotations
-
+import builtins
 import functools
 import inspect
 import threading
+from collections.abc import Callable
 from types import TracebackType
-from typing import Any, Callable, List, Optional, Type, TypeVar, cast
+from typing import Any, cast
 
 from ._actor import RELEASE_WAIT_S, Actor, current_actor
 from ._arguments import Name, Named
@@ -22,8 +22,6 @@ from ._reader import Reader
 from ._watch import Watch
 from .errors import LeaseholdError, LockLost
 
-Function = TypeVar("Function", bound=Callable[..., Any])
-
 
 class Locks(BaseLocks):
     """A Leasehold client for blocking code. It is safe to share between threads and to use after a fork."""
@@ -31,16 +29,16 @@ class Locks(BaseLocks):
     def lock(
         self,
         *names: Named,
-        timeout: Optional[float] = None,
-        ttl: Optional[float] = None,
+        timeout: float | None = None,
+        ttl: float | None = None,
         metadata: str = "",
         lock_delay: float = 0.0,
         at_least: float = 0.0,
         min_hold: float = 0.0,
         value: str = "",
         reentrant: bool = False,
-        max_hold: Optional[float] = None,
-    ) -> "Lock":
+        max_hold: float | None = None,
+    ) -> Lock:
         """Describes a lock, or several to acquire atomically. Use it in `with`, as a decorator, or via `acquire` and `release`.
 
         Call it for each use: until a lock object is released and its block has ended, acquiring it again raises LeaseholdError, even after
@@ -67,11 +65,11 @@ class Locks(BaseLocks):
         """Reads the state of a lock without acquiring it."""
         return Reader(self, name).get().wait()
 
-    def list(self, prefix: str = "") -> List[LockInfo]:
+    def list(self, prefix: str = "") -> builtins.list[LockInfo]:
         """Reads the locks that are in use and whose names start with `prefix`, sorted by name."""
         return Reader(self, prefix, is_prefix=True).list().wait()
 
-    def leader(self, name: Name) -> Optional[Holder]:
+    def leader(self, name: Name) -> Holder | None:
         """Returns the exclusive holder of a lock, or None."""
         return self.get(name).leader
 
@@ -83,7 +81,7 @@ class Locks(BaseLocks):
         """Like `watch`, for all locks whose names start with `prefix`."""
         return Watch(Reader(self, prefix, is_prefix=True).watch())
 
-    def watch_leader(self, name: Name) -> Watch[Optional[Holder]]:
+    def watch_leader(self, name: Name) -> Watch[Holder | None]:
         """Yields the current leader or None, and then changes. A leader that is replaced quickly may be skipped."""
         return Watch(Reader(self, name).watch_leader())
 
@@ -105,7 +103,7 @@ class Loss(threading.Event):
     def set(self) -> None:
         self.latch.set()
 
-    def wait(self, timeout: Optional[float] = None) -> bool:
+    def wait(self, timeout: float | None = None) -> bool:
         return self.latch.wait(timeout)
 
 
@@ -120,7 +118,7 @@ class Lock(BaseLock):
     SystemExit on the main thread: then it is renewed until the process ends.
     """
 
-    _lost: Optional[Loss] = None
+    _lost: Loss | None = None
 
     @property
     def lost(self) -> threading.Event:
@@ -154,7 +152,7 @@ class Lock(BaseLock):
             hold.done.wait(timeout)  # On timeout, the release continues in the background.
         self._check_release(hold)
 
-    def __enter__(self) -> "Lock":
+    def __enter__(self) -> Lock:
         actor = current_actor()
         for hold in actor.releases_to_await():
             hold.done.wait(RELEASE_WAIT_S)
@@ -164,7 +162,7 @@ class Lock(BaseLock):
         self._enter_block()
         return self
 
-    def __exit__(self, exc_type: Optional[Type[BaseException]], error: Optional[BaseException], traceback: Optional[TracebackType]) -> None:
+    def __exit__(self, exc_type: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None) -> None:
         try:
             if self._end_block(error):
                 self._skip_at_least(error)
@@ -176,7 +174,7 @@ class Lock(BaseLock):
         finally:
             self._leave_block()
 
-    def __call__(self, function: Function) -> Function:
+    def __call__[Function: Callable[..., Any]](self, function: Function) -> Function:
         """Decorates a function or an `async def`, so that each call runs under the lock. It gets its token from `current_lock`."""
         reject_generator(function)
         if inspect.iscoroutinefunction(function):
@@ -193,7 +191,7 @@ class Lock(BaseLock):
 
         return cast(Function, locked)
 
-    def _acquire(self, actor: Optional[Actor]) -> Optional[LeaseholdError]:
+    def _acquire(self, actor: Actor | None) -> LeaseholdError | None:
         if self._is_reentrant and self._reenter(is_with_block=actor is not None):
             return None
         hold = self._new_hold(actor)

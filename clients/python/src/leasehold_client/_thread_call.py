@@ -1,20 +1,16 @@
 """Runs a blocking function under a lock for an asyncio task. `AsyncLock.to_thread` describes the behaviour."""
 
-from __future__ import annotations
-
 import asyncio
 import contextvars
 import threading
-from typing import Callable, Optional, TypeVar
+from collections.abc import Callable
 
 from ._ending import is_runner_shutting_down
 from ._hold.hold import Hold
 from ._loss_scope import enclosing_holds
 
-Result = TypeVar("Result")
 
-
-async def call_in_thread(hold: Hold, function: Callable[[], Result]) -> Result:
+async def call_in_thread[Result](hold: Hold, function: Callable[[], Result]) -> Result:
     """Two things protect the function. This coroutine outlasts it, so the block and all enclosing blocks stay open.
 
     The hold is also pinned, for a block that ends without this coroutine: `gather` and `wait` leave their tasks behind, and a repeated
@@ -33,7 +29,7 @@ async def call_in_thread(hold: Hold, function: Callable[[], Result]) -> Result:
             return function()
 
     future = asyncio.get_running_loop().run_in_executor(None, contextvars.copy_context().run, run)
-    cancellation: Optional[asyncio.CancelledError] = None
+    cancellation: asyncio.CancelledError | None = None
     while not future.done():
         try:
             await asyncio.wait([future])  # Unlike `await future`, it does not pass a cancellation on to the future.

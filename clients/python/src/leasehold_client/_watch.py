@@ -1,10 +1,8 @@
 """Watches: iterators over the items that a coroutine on the engine thread publishes."""
 
-from __future__ import annotations
-
 from collections import deque
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
-from typing import Awaitable, Callable, Deque, Generic, Optional, Sequence, Tuple, TypeVar, Union
 
 from ._common.async_wait import wait_until_set
 from ._common.latch import Latch
@@ -12,28 +10,27 @@ from ._hold.engine import Engine, exit_error
 from ._hold.job import Job
 from .errors import LeaseholdError
 
-T = TypeVar("T")
-Publish = Callable[[Sequence[T]], Awaitable[None]]
+type Publish[T] = Callable[[Sequence[T]], Awaitable[None]]
 
 # With this many unread items, polling pauses until the application has read them.
 UNREAD_MAX = 10_000
 
 
-class Feed(Generic[T]):
+class Feed[T]:
     """The buffer between the polling coroutine and a watch. It has no reference to the watch, which can therefore close it in `__del__`."""
 
     def __init__(self, engine: Engine, produce: Callable[[Publish[T]], Awaitable[None]]) -> None:
         self.started = Latch()
         """Set once `produce` has first published or has failed, or the feed is closed."""
         self._engine, self._produce = engine, produce
-        self._items: Deque[T] = deque()
+        self._items: deque[T] = deque()
         self._changed, self._drained = Latch(), Latch()
-        self._error: Optional[Exception] = None
+        self._error: Exception | None = None
         self._is_closed = False
         self._job = Job(engine, self._run)
         engine.stopped.add_callback(self._wake)
 
-    def take(self) -> Union[Tuple[T], Latch, None]:
+    def take(self) -> tuple[T] | Latch | None:
         """Returns the next item, or a latch to wait for before the next call, or None once the feed is closed."""
         changed = self._changed  # Read first, so that it covers every change that the checks below miss.
         if self._is_closed:
@@ -81,7 +78,7 @@ class Feed(Generic[T]):
             await wait_until_set(self._drained)
 
 
-class BaseWatch(Generic[T]):
+class BaseWatch[T]:
     def __init__(self, feed: Feed[T]) -> None:
         self._feed = feed
 
@@ -93,7 +90,7 @@ class BaseWatch(Generic[T]):
         self.close()
 
 
-class Watch(BaseWatch[T]):
+class Watch[T](BaseWatch[T]):
     """A blocking iterator over changes. It covers every change after its creation, and retries through outages until it is closed."""
 
     def __init__(self, feed: Feed[T]) -> None:
@@ -101,7 +98,7 @@ class Watch(BaseWatch[T]):
         feed.started.wait()
         feed.raise_if_failed()
 
-    def next(self, timeout: Optional[float] = None) -> T:
+    def next(self, timeout: float | None = None) -> T:
         """Returns the next item. Raises TimeoutError after `timeout` seconds, and StopIteration once the watch is closed."""
         while isinstance(result := self._feed.take(), Latch):
             if not result.wait(timeout):
@@ -113,20 +110,20 @@ class Watch(BaseWatch[T]):
     def __next__(self) -> T:
         return self.next()
 
-    def __iter__(self) -> "Watch[T]":
+    def __iter__(self) -> Watch[T]:
         return self
 
-    def __enter__(self) -> "Watch[T]":
+    def __enter__(self) -> Watch[T]:
         return self
 
     def __exit__(self, *_error: object) -> None:
         self.close()
 
 
-class AsyncWatch(BaseWatch[T]):
+class AsyncWatch[T](BaseWatch[T]):
     """The asyncio form of `Watch`. It covers every change after `async with` has entered it."""
 
-    async def next(self, timeout: Optional[float] = None) -> T:
+    async def next(self, timeout: float | None = None) -> T:
         """Returns the next item. Raises TimeoutError after `timeout` seconds, and StopAsyncIteration once the watch is closed."""
         while isinstance(result := self._feed.take(), Latch):
             await wait_until_set(result, timeout)
@@ -139,10 +136,10 @@ class AsyncWatch(BaseWatch[T]):
     async def __anext__(self) -> T:
         return await self.next()
 
-    def __aiter__(self) -> "AsyncWatch[T]":
+    def __aiter__(self) -> AsyncWatch[T]:
         return self
 
-    async def __aenter__(self) -> "AsyncWatch[T]":
+    async def __aenter__(self) -> AsyncWatch[T]:
         await wait_until_set(self._feed.started)
         self._feed.raise_if_failed()
         return self

@@ -1,8 +1,6 @@
 """The exceptions of this package."""
 
-from __future__ import annotations
-
-from typing import Mapping, Optional
+from collections.abc import Mapping
 
 
 class LeaseholdError(Exception):
@@ -18,7 +16,7 @@ class LeaseholdError(Exception):
 class NotAcquired(LeaseholdError):
     """Another client holds the lock, the wait timed out, or waiting would deadlock."""
 
-    def __init__(self, message: str, reason: str, answer: Optional[Mapping[str, object]] = None) -> None:
+    def __init__(self, message: str, reason: str, answer: Mapping[str, object] | None = None) -> None:
         super().__init__(message, reason)
         self.reason = reason
         """`held`, `timeout`, `deadlock`, or `released` if a release cancelled the wait."""
@@ -32,7 +30,7 @@ class LockLost(LeaseholdError):
     _source: object = None
     """Identifies the hold that has reported this loss."""
 
-    def __init__(self, message: str, reason: str, note: Optional[str] = None) -> None:
+    def __init__(self, message: str, reason: str, note: str | None = None) -> None:
         super().__init__(message, reason)
         self.reason = reason
         """`expired`, `max_hold`, `forced`, `cancelled`, `lease_closed`, `released`, `forked` or `unknown`."""

@@ -4,12 +4,10 @@ gevent replaces threads with cooperative greenlets, so a CPU-bound greenlet bloc
 that gevent has replaced, and a wait must yield to gevent's hub. Only gevent's own API provides either.
 """
 
-from __future__ import annotations
-
 import importlib
 import queue
 import sys
-from typing import Any, Optional
+from typing import Any
 
 
 def uses_green_threads() -> bool:
@@ -22,7 +20,7 @@ def unpatched(module: str, name: str) -> Any:
     return monkey.get_original(module, name) if monkey else getattr(sys.modules[module], name)
 
 
-def current_green_thread() -> Optional[object]:
+def current_green_thread() -> object | None:
     """Returns the running greenlet, or None if the program has no greenlets."""
     greenlet = sys.modules.get("greenlet")
     return greenlet.getcurrent() if greenlet else None
@@ -50,7 +48,7 @@ class GreenWakeQueue:
     def put(self, item: object) -> None:
         self._watcher.send()
 
-    def get(self, block: bool = True, timeout: Optional[float] = None) -> object:
+    def get(self, block: bool = True, timeout: float | None = None) -> object:
         try:
             if not self._event.wait(timeout):
                 raise queue.Empty

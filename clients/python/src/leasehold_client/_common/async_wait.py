@@ -1,10 +1,7 @@
 """Lets the application's asyncio tasks wait for a latch that the engine thread sets."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
-from typing import Optional, Tuple
 
 from .latch import Latch
 from .mailbox import Mailbox
@@ -17,7 +14,7 @@ class _Waiter:
     __slots__ = ("future", "_mailbox")
 
     def __init__(self, mailbox: Mailbox) -> None:
-        self.future: "asyncio.Future[None]" = mailbox.loop.create_future()
+        self.future: asyncio.Future[None] = mailbox.loop.create_future()
         self._mailbox = mailbox
 
     def __call__(self, _latch: object) -> None:
@@ -31,17 +28,17 @@ class _Waiter:
         self.finish()
 
 
-def running_loop() -> Optional[asyncio.AbstractEventLoop]:
+def running_loop() -> asyncio.AbstractEventLoop | None:
     try:
         return asyncio.get_running_loop()
     except RuntimeError:
         return None
 
 
-async def wait_until_set(latch: Latch, timeout: Optional[float] = None) -> None:
+async def wait_until_set(latch: Latch, timeout: float | None = None) -> None:
     """Returns once the latch is set, or after `timeout` seconds."""
     loop = asyncio.get_running_loop()
-    cached: Optional[Tuple[Mailbox, Timers]] = getattr(_thread_local, "cached", None)
+    cached: tuple[Mailbox, Timers] | None = getattr(_thread_local, "cached", None)
     if cached is None or cached[0].loop is not loop:
         cached = _thread_local.cached = Mailbox(loop), Timers(loop)
     mailbox, timers = cached

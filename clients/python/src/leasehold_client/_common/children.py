@@ -1,12 +1,9 @@
 """Orders an exit handler after the one in which `multiprocessing` waits for its child processes."""
 
-from __future__ import annotations
-
 import sys
-from typing import TYPE_CHECKING, Callable
+from collections.abc import Callable
 
-if TYPE_CHECKING:
-    from multiprocessing.process import BaseProcess
+lazy from multiprocessing.process import BaseProcess
 
 # Finalizers with a negative priority run after the children have been joined.
 AFTER_JOIN_PRIORITY = -1

@@ -1,11 +1,9 @@
 """A monotonic clock, in milliseconds, that keeps running while the machine is suspended."""
 
-from __future__ import annotations
-
 import sys
 import threading
 import time
-from typing import Callable, Tuple
+from collections.abc import Callable
 
 # Wall clock gains up to this size are treated as jitter: the two clocks are never read at the same instant, and that error must not
 # accumulate. No real suspend is this short.
@@ -18,7 +16,7 @@ class SuspendAwareClock:
     Using the maximum of the two clocks would be unsafe: setting the wall clock back would revive an expired lock.
     """
 
-    def __init__(self, read: Callable[[], Tuple[float, float]]) -> None:
+    def __init__(self, read: Callable[[], tuple[float, float]]) -> None:
         self._read_clocks = read
         monotonic, wall = read()
         self._offsets = wall - monotonic, 0.0

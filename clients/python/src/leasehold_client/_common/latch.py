@@ -1,9 +1,7 @@
 """Synchronization between threads without a mutex."""
 
-from __future__ import annotations
-
 import queue
-from typing import Callable, Dict, Iterable, Optional, Set
+from collections.abc import Callable, Iterable
 
 from .threads import new_wake_queue
 
@@ -20,7 +18,7 @@ class Latch:
 
     def __init__(self) -> None:
         self.is_set = False
-        self._callbacks: Dict[Callable[[object], object], None] = {}
+        self._callbacks: dict[Callable[[object], object], None] = {}
 
     @property
     def has_callbacks(self) -> bool:
@@ -36,7 +34,7 @@ class Latch:
     def set_after(self, others: Iterable[Latch]) -> None:
         """Sets this latch once all others are set."""
         latches = list(others)
-        remaining: Set[object] = set(latches)
+        remaining: set[object] = set(latches)
 
         def on_set(latch: object) -> None:
             remaining.discard(latch)
@@ -56,7 +54,7 @@ class Latch:
     def remove_callback(self, callback: Callable[[object], object]) -> None:
         self._callbacks.pop(callback, None)
 
-    def wait(self, timeout: Optional[float] = None) -> bool:
+    def wait(self, timeout: float | None = None) -> bool:
         if not self.is_set:
             wake_queue = new_wake_queue()
             put = wake_queue.put

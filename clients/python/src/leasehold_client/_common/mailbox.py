@@ -1,10 +1,8 @@
 """Passes work to the event loop of another thread, with one wake-up per batch."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
-from typing import Callable, Deque
+from collections.abc import Callable
 
 
 class Mailbox:
@@ -12,7 +10,7 @@ class Mailbox:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self.loop = loop
-        self._functions: Deque[Callable[[], object]] = deque()
+        self._functions: deque[Callable[[], object]] = deque()
         self._round = 0
         """Incremented whenever the loop stops polling for functions."""
         self._last_wake_round = -1

@@ -1,10 +1,7 @@
 """A FIFO semaphore for asyncio."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
-from typing import Deque
 
 
 class FifoSemaphore:
@@ -15,7 +12,7 @@ class FifoSemaphore:
 
     def __init__(self, count: int) -> None:
         self._free = count
-        self._queue: Deque["asyncio.Future[None]"] = deque()
+        self._queue: deque[asyncio.Future[None]] = deque()
 
     async def __aenter__(self) -> None:
         if self._free:

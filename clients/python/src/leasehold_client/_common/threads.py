@@ -1,16 +1,15 @@
 """Native threads, which keep running while a green thread computes."""
 
-from __future__ import annotations
-
 import os
 import queue
 import sys
 import threading
-from typing import Callable, Optional, Protocol, Set, Tuple
+from collections.abc import Callable
+from typing import Protocol
 
 from .._adapters.green_threads import GreenWakeQueue, unpatched, uses_green_threads
 
-_own_threads: Set[Tuple[int, int]] = set()
+_own_threads: set[tuple[int, int]] = set()
 """The process id and thread id of each thread of this package. A forked child may reuse thread ids."""
 
 
@@ -19,7 +18,7 @@ class WakeQueue(Protocol):
 
     def put(self, item: object) -> None: ...
 
-    def get(self, block: bool = True, timeout: Optional[float] = None) -> object: ...
+    def get(self, block: bool = True, timeout: float | None = None) -> object: ...
 
 
 def start_thread(run: Callable[[], None]) -> None:

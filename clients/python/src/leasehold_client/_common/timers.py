@@ -1,10 +1,8 @@
 """Timers for timeouts. Nearly all of them are cancelled, which is several times cheaper here than with `call_later`."""
 
-from __future__ import annotations
-
 import asyncio
 import math
-from typing import Dict, Protocol
+from typing import Protocol
 
 RESOLUTION_MS = 4
 
@@ -13,7 +11,7 @@ class TimerTarget(Protocol):
     def on_timer(self) -> None: ...
 
 
-Bucket = Dict[TimerTarget, None]
+Bucket = dict[TimerTarget, None]
 
 
 class Timers:
@@ -21,7 +19,7 @@ class Timers:
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
-        self._buckets: Dict[int, Bucket] = {}
+        self._buckets: dict[int, Bucket] = {}
 
     def add(self, at_ms: float, target: TimerTarget) -> Bucket:
         """Schedules `target.on_timer` for `at_ms`. To cancel the timer, remove `target` from the returned bucket."""

@@ -1,11 +1,9 @@
 """Parses node addresses, as in LEASEHOLD_HTTP: entries of the form `[http://|https://]HOST[:PORT][/PREFIX]`."""
 
-from __future__ import annotations
-
 import re
 import ssl
+from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Iterable, List, Optional
 from urllib.parse import quote
 
 DEFAULT_PORT = 7402
@@ -20,7 +18,7 @@ class Node:
 
     host: str
     port: int
-    tls: Optional[ssl.SSLContext]
+    tls: ssl.SSLContext | None
     prefix: str = ""
 
     @property
@@ -31,7 +29,7 @@ class Node:
         return f"{'https' if self.tls else 'http'}://{self.authority}{self.prefix}"
 
 
-def parse_nodes(lists: Iterable[str], ca: Optional[ssl.SSLContext]) -> List[Node]:
+def parse_nodes(lists: Iterable[str], ca: ssl.SSLContext | None) -> list[Node]:
     """Parses address lists. Errors identify an entry by its position, because its text may contain a password."""
     entries = [entry for text in lists for part in re.split(r"[\s,;]+", text) if (entry := part.strip("\"'"))]
     nodes = []
@@ -43,7 +41,7 @@ def parse_nodes(lists: Iterable[str], ca: Optional[ssl.SSLContext]) -> List[Node
     return nodes
 
 
-def _parse(entry: str, ca: Optional[ssl.SSLContext]) -> Node:
+def _parse(entry: str, ca: ssl.SSLContext | None) -> Node:
     scheme = ""
     if match := _SCHEME.match(entry):
         scheme, entry = match[1].lower(), entry[match.end() :]

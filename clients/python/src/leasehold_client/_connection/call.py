@@ -1,9 +1,8 @@
 """A request in flight from a hold to a node."""
 
-from __future__ import annotations
-
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Callable, Mapping, Optional, Protocol
+from typing import Protocol
 
 HOLD_PATH, RELEASE_PATH = "/v1/hold", "/v1/release"
 
@@ -51,7 +50,7 @@ class Call:
 
     def __init__(self, sender: Sender, request: Request) -> None:
         self.sender, self.request = sender, request
-        self.abort: Optional[Callable[[Call], object]] = None
+        self.abort: Callable[[Call], object] | None = None
         """Abandons the call. It is set while a connection or a task is responsible for the call."""
         self.number = 0
         """The request's `n` field on a WebSocket."""

@@ -1,11 +1,9 @@
 """A WebSocket connection to a node, multiplexing the requests of any number of holds."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math
-from typing import Any, Dict, List, Optional, Protocol, Set
+from typing import Any, Protocol
 
 from .._selection.constants import BATCH_BYTES_MAX, IDLE_MS, UPGRADE_FALLBACK_MS, UPGRADE_RETRY_MS
 from .._selection.liveness import DEAD, PING, Liveness
@@ -46,10 +44,10 @@ class ChannelOwner(Protocol):
 
     def on_role(self, channel: Channel, is_leader: bool, now: float) -> None: ...
 
-    def on_upgrade_failure(self, calls: List[Call]) -> None:
+    def on_upgrade_failure(self, calls: list[Call]) -> None:
         """Takes over the calls that were waiting for a failed or slow upgrade."""
 
-    def on_end(self, channel: Channel, calls: List[Call], error: Exception) -> None:
+    def on_end(self, channel: Channel, calls: list[Call], error: Exception) -> None:
         """Reports that the connection broke or never opened. `calls` have no outcome yet."""
 
     def post(self, call: Call) -> None: ...
@@ -71,13 +69,13 @@ class Channel:
         """The phases before and after the node's first message. Both keep their value when the channel closes."""
         self.was_used = self.has_responded = False
         """A channel that has only served a search for the leader was not used."""
-        self.calls: Dict[int, Call] = {}
-        self._reads: Set[asyncio.Future[Exception]] = set()
+        self.calls: dict[int, Call] = {}
+        self._reads: set[asyncio.Future[Exception]] = set()
         self._owner, self._token, self._token_sent = owner, token, token.value
         self._is_retired = self._is_closed = False
         self._loop = asyncio.get_running_loop()
-        self._writer: Optional[asyncio.StreamWriter] = None
-        self._unsent: List[Call] = []
+        self._writer: asyncio.StreamWriter | None = None
+        self._unsent: list[Call] = []
         self._last_number = 0
         self._liveness = Liveness(0)
         self.started_at = self._idle_since = self._pinged_at = self._loop.time() * 1000
@@ -105,7 +103,7 @@ class Channel:
         self._reads.discard(failure)
         self._on_removal()
 
-    def take_calls(self) -> List[Call]:
+    def take_calls(self) -> list[Call]:
         calls, self.calls = list(self.calls.values()), {}
         return calls
 
@@ -261,9 +259,9 @@ class Channel:
         if calls:
             self._write(b"".join([self._encode(calls[start : start + BATCH_MAX]) for start in range(0, len(calls), BATCH_MAX)]))
 
-    def _encode(self, calls: List[Call]) -> bytes:
+    def _encode(self, calls: list[Call]) -> bytes:
         """Returns the frames for these calls. A request that is too large for a message, or not serializable, is sent as a POST instead."""
-        batch: List[Any] = []
+        batch: list[Any] = []
         for call in calls:
             batch.append({"n": call.number, "call": "hold" if call.request.path == HOLD_PATH else "release", "body": call.request.body})
         try:

@@ -1,21 +1,19 @@
 """Opens TCP and TLS connections to one IP address."""
 
-from __future__ import annotations
-
 import asyncio
 import socket
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Callable, Optional, Tuple
 
 from .._common.timeouts import with_timeout
 from .._selection.constants import CONNECT_TIMEOUT_MS
 from .resolver import Address, Host
 
-Stream = Tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Stream = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class Dialer:
-    def __init__(self, host: Host, address: Optional[Address], on_socket: Callable[[socket.socket], None]) -> None:
+    def __init__(self, host: Host, address: Address | None, on_socket: Callable[[socket.socket], None]) -> None:
         """`address` is None for a host that is not resolved yet. `on_socket` registers each socket, so that a forked child can close it."""
         self.host, self.address, self._on_socket = host, address, on_socket
 

@@ -1,11 +1,10 @@
 """One IP address of a node. Calls use its WebSocket, and fall back to plain HTTP if the upgrade fails."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import math
-from typing import Any, Coroutine, List, Mapping, Optional
+from collections.abc import Coroutine, Mapping
+from typing import Any
 
 from .._common.timeouts import loop_time, with_timeout
 from .._selection.constants import READ_TIMEOUT_MS, RECONNECT_INTERVAL_MS, UPGRADE_RETRY_MS
@@ -29,7 +28,7 @@ class Endpoint:
         """Whether calls use plain HTTP, because the last upgrade failed or is slow. If so, the upgrade is retried in the background."""
         self._pool, self._dialer, self._token = pool, dialer, token
         self._http = HttpPool(dialer, token)
-        self._channel: Optional[Channel] = None
+        self._channel: Channel | None = None
         self._next_upgrade_at = -math.inf
 
     @property
@@ -54,7 +53,7 @@ class Endpoint:
         loop, sent_at, wait = asyncio.get_running_loop(), loop_time(), body.get("wait_ms", 0)
         response = loop.create_task(self._http.read(path, json.dumps(body).encode()))
         channel_failure: asyncio.Future[Exception] = loop.create_future()
-        outcomes: List[asyncio.Future[Any]] = [response, channel_failure]
+        outcomes: list[asyncio.Future[Any]] = [response, channel_failure]
         channel = (self._channel or self._connect()) if checks_liveness else None
         if channel:
             channel.add_read(channel_failure)
@@ -139,12 +138,12 @@ class Endpoint:
         elif previous is not self and not channel.was_used:
             channel.retire()
 
-    def on_upgrade_failure(self, calls: List[Call]) -> None:
+    def on_upgrade_failure(self, calls: list[Call]) -> None:
         self.is_plain |= not self.has_websocket
         for call in calls:
             self._reroute(call)
 
-    def on_end(self, channel: Channel, calls: List[Call], error: Exception) -> None:
+    def on_end(self, channel: Channel, calls: list[Call], error: Exception) -> None:
         if isinstance(error, TokenReplaced):
             self._next_upgrade_at = -math.inf
         elif channel.is_upgrading:
@@ -161,7 +160,7 @@ class Endpoint:
             else:
                 call.sender.on_interruption(call)
 
-    def _connect(self) -> Optional[Channel]:
+    def _connect(self) -> Channel | None:
         """Opens a WebSocket, unless an upgrade has failed recently."""
         assert self._channel is None
         now = loop_time()

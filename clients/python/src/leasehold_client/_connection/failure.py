@@ -1,7 +1,5 @@
 """Describes failed requests for error messages."""
 
-from __future__ import annotations
-
 import os
 import ssl
 from typing import NamedTuple

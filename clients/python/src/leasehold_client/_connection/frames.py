@@ -1,12 +1,10 @@
 """The client side of the WebSocket protocol (RFC 6455): handshake and framing."""
 
-from __future__ import annotations
-
 import asyncio
 import base64
 import hashlib
 import os
-from typing import Callable
+from collections.abc import Callable
 
 from .failure import ProtocolError
 from .http import Head

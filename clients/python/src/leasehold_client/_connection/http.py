@@ -1,10 +1,8 @@
 """Minimal HTTP/1.1: builds request heads, and parses responses in any framing that a proxy may use."""
 
-from __future__ import annotations
-
 import asyncio
 import re
-from typing import Dict, NamedTuple, Tuple
+from typing import NamedTuple
 
 from .addresses import Node
 from .failure import ProtocolError
@@ -19,7 +17,7 @@ _STATUS_LINE = re.compile(rb"HTTP/1\.(\d) +(\d{3})\b")
 
 class Head(NamedTuple):
     status: int
-    headers: Dict[str, str]
+    headers: dict[str, str]
     """Keyed by lowercase name. Repeated headers are joined with commas."""
     is_persistent: bool
 
@@ -50,7 +48,7 @@ async def read_head(reader: asyncio.StreamReader) -> Head:
             return Head(status, headers, match[1] != b"0" and "close" not in headers.get("connection", "").lower())
 
 
-async def read_response(reader: asyncio.StreamReader, body_max: int = BODY_MAX) -> Tuple[Head, bytes, bool]:
+async def read_response(reader: asyncio.StreamReader, body_max: int = BODY_MAX) -> tuple[Head, bytes, bool]:
     """Returns the head, the body, and whether the connection can be reused."""
     try:
         status, headers, is_persistent = head = await read_head(reader)
@@ -72,8 +70,8 @@ async def read_response(reader: asyncio.StreamReader, body_max: int = BODY_MAX) 
         raise ConnectionError("the response is not HTTP/1.1") from None
 
 
-async def _read_headers(reader: asyncio.StreamReader) -> Dict[str, str]:
-    headers: Dict[str, str] = {}
+async def _read_headers(reader: asyncio.StreamReader) -> dict[str, str]:
+    headers: dict[str, str] = {}
     name = ""
     for _ in range(HEADER_LINES_MAX):
         line = (await reader.readuntil(b"\n")).decode("latin-1").rstrip("\r\n")

@@ -1,10 +1,8 @@
 """POST requests to one IP address over pooled connections, for reads and the HTTP fallback. Every request is safe to retry."""
 
-from __future__ import annotations
-
 import asyncio
 import json
-from typing import List, NamedTuple, Optional, Tuple
+from typing import NamedTuple
 
 from .._common.semaphore import FifoSemaphore
 from .._selection.constants import IDLE_MS
@@ -32,9 +30,9 @@ class HttpPool:
         self._dialer, self._token = dialer, token
         self._generation = 0
         """A connection is reused only if this has not changed during its request."""
-        self._idle: List[Tuple[float, Stream]] = []
+        self._idle: list[tuple[float, Stream]] = []
         """Idle connections with the time of their last use, oldest first."""
-        self._expiry_timer: Optional[asyncio.TimerHandle] = None
+        self._expiry_timer: asyncio.TimerHandle | None = None
         self._short_requests = FifoSemaphore(SHORT_REQUESTS_MAX)
 
     async def post(self, path: str, body: bytes, *, is_long_poll: bool) -> Response:
@@ -66,7 +64,7 @@ class HttpPool:
             parsed = None
         return Response(head.status, parsed, head.headers.get("retry-after", ""))
 
-    async def _send(self, message: bytes, body_max: int) -> Tuple[Head, bytes]:
+    async def _send(self, message: bytes, body_max: int) -> tuple[Head, bytes]:
         while self._idle:
             since, stream = self._idle.pop()
             if asyncio.get_running_loop().time() - since >= IDLE_S_MAX or stream[0].at_eof():
@@ -78,7 +76,7 @@ class HttpPool:
                 break  # The peer may have just closed the idle connection, which is not a node failure.
         return await self._exchange(await self._dialer.connect(), message, body_max)
 
-    async def _exchange(self, stream: Stream, message: bytes, body_max: int) -> Tuple[Head, bytes]:
+    async def _exchange(self, stream: Stream, message: bytes, body_max: int) -> tuple[Head, bytes]:
         (reader, writer), generation, loop = stream, self._generation, asyncio.get_running_loop()
         try:
             writer.write(message)

@@ -1,11 +1,9 @@
 """Sends one read or watch request, with failover. It runs on the engine thread."""
 
-from __future__ import annotations
-
 import asyncio
 import math
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Callable, Generic, Optional, Set, Tuple, TypeVar
 
 from .._common.timeouts import loop_time, with_timeout
 from .._info import Json
@@ -16,8 +14,6 @@ from .endpoint import Endpoint
 from .failure import RANK_NO_RESPONSE, TIMED_OUT, Failure, describe_error, describe_response
 from .transport import Transport
 
-T = TypeVar("T")
-
 BACKOFF_MS_MIN, BACKOFF_MS_MAX = 50.0, 1_000.0
 
 
@@ -25,7 +21,7 @@ class EventsGone(Exception):
     """No available node has the events after the requested revision."""
 
 
-class ReadRequest(Generic[T]):
+class ReadRequest[T]:
     def __init__(self, transport: Transport, action: str, path: str, body: Json, parse: Callable[[Json], T]) -> None:
         """`action` completes "cannot ..." in error messages."""
         self._transport, self._action, self._path, self._body, self._parse = transport, action, path, body, parse
@@ -80,9 +76,9 @@ class ReadRequest(Generic[T]):
             await asyncio.sleep(backoff / 1000)
             backoff = min(backoff * 2, BACKOFF_MS_MAX)
 
-    async def _try_all_endpoints(self) -> Optional[Tuple[T]]:
+    async def _try_all_endpoints(self) -> tuple[T] | None:
         self._has_round_failed = False
-        tried: Set[Endpoint] = set()
+        tried: set[Endpoint] = set()
         while endpoint := next((other for other in self._transport.pool.addresses if other not in tried), None):
             tried.add(endpoint)
             sent_at, checks_liveness = loop_time(), "wait_ms" in self._body or self._failure.rank == RANK_NO_RESPONSE
@@ -101,7 +97,7 @@ class ReadRequest(Generic[T]):
                 break
         return None
 
-    def _handle_error(self, endpoint: Endpoint, error: ErrorResponse, sent_at: float) -> Optional[str]:
+    def _handle_error(self, endpoint: Endpoint, error: ErrorResponse, sent_at: float) -> str | None:
         """Returns the verdict. A node that lacks the call or the events has none, because it has not failed."""
         self._record(describe_response(endpoint.url, error))
         if error.reason == "REVISION_AHEAD":

@@ -1,15 +1,14 @@
 """Host name resolution. Only the first lookup blocks a request, because a DNS server may take longer than a lock's TTL."""
 
-from __future__ import annotations
-
 import asyncio
 import codecs
 import math
 import socket
 import sys
+from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Callable, List, Optional, Tuple
+from typing import Any
 
 from .._adapters.green_threads import unpatched
 from .._common.threads import start_thread
@@ -17,9 +16,9 @@ from .._common.timeouts import loop_time
 from .._selection.constants import LOOKUP_INTERVAL_MIN_MS
 from .addresses import Node
 
-Address = Tuple[int, Any]
+Address = tuple[int, Any]
 """An address family and a socket address."""
-Addresses = List[Address]
+Addresses = list[Address]
 
 # `getaddrinfo` would import this codec on first use. A child that another thread forks during that import deadlocks on the import lock.
 codecs.lookup("idna")
@@ -31,7 +30,7 @@ class Host:
     def __init__(self, node: Node, on_lookup: Callable[[Host], None]) -> None:
         self.node, self._on_lookup = node, on_lookup
         self._error_message = "cannot resolve the host name"
-        self._pending_lookup: Optional["asyncio.Future[None]"] = None
+        self._pending_lookup: asyncio.Future[None] | None = None
         self._resolved_at = -math.inf
         self.cached: Addresses = []
         with suppress(OSError, UnicodeError):

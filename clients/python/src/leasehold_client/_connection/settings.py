@@ -1,11 +1,9 @@
 """Loads and validates the connection settings: node addresses, CA certificate and access token."""
 
-from __future__ import annotations
-
 import ipaddress
 import os
 import ssl
-from typing import Iterable, List, Optional, Sequence, Union
+from collections.abc import Iterable, Sequence
 
 from .addresses import DEFAULT_PORT, Node, parse_nodes
 
@@ -17,12 +15,12 @@ class TokenFileError(ValueError):
     """The token file is missing or invalid, which may be temporary."""
 
 
-def resolve_setting(explicit: Optional[str], variable: str) -> str:
+def resolve_setting(explicit: str | None, variable: str) -> str:
     """Returns `explicit` if it is set, or else the environment variable, stripped of the quotes and whitespace that env files leave."""
     return explicit if explicit is not None else _unquote(os.environ.get(variable, ""))
 
 
-def load_token(explicit: Optional[str]) -> str:
+def load_token(explicit: str | None) -> str:
     """Returns `explicit` if it is set, or else the access token from the environment."""
     if explicit is not None:
         return explicit
@@ -41,7 +39,7 @@ def load_token(explicit: Optional[str]) -> str:
     return token
 
 
-def load_nodes(explicit: Union[str, Sequence[str], None], tls_ca: str, token: str) -> List[Node]:
+def load_nodes(explicit: str | Sequence[str] | None, tls_ca: str, token: str) -> list[Node]:
     """Parses the node addresses from `explicit` or LEASEHOLD_HTTP, and checks that `token` can be sent to them safely."""
     if explicit is None or isinstance(explicit, str):
         explicit = [explicit or resolve_setting(None, "LEASEHOLD_HTTP") or f"127.0.0.1:{DEFAULT_PORT}"]

@@ -1,9 +1,7 @@
 """The access token in use, which may be rotated while the program runs."""
 
-from __future__ import annotations
-
+from collections.abc import Callable
 from contextlib import suppress
-from typing import Callable
 
 
 class AccessToken:

@@ -1,11 +1,10 @@
 """The connections to one cluster: one WebSocket for all holds, and plain HTTP for reads, for watches, and where the upgrade fails."""
 
-from __future__ import annotations
-
 import math
 import random
 import socket
-from typing import Any, Callable, Dict, Mapping, Optional, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
 
 from .._common.semaphore import FifoSemaphore
 from .._common.timeouts import loop_time
@@ -33,10 +32,10 @@ class Transport:
         self.reads, self.watch_polls = FifoSemaphore(READS_MAX), FifoSemaphore(LONG_POLLS_MAX)
         """Reads and watches have their own limits, so that they cannot use up the connections of holds. Further ones take turns."""
         self.read_served_at = -math.inf
-        self.read_failure: Optional[Failure] = None
+        self.read_failure: Failure | None = None
         """The failure of any read since then."""
         self._token, self._on_socket = token, on_socket
-        self._endpoints: Dict[Host, Dict[Optional[Address], Endpoint]] = {}
+        self._endpoints: dict[Host, dict[Address | None, Endpoint]] = {}
         self._next_lookup_at = -math.inf
         first = random.randrange(len(nodes))  # Spreads the clients over the nodes.
         for node in (*nodes[first:], *nodes[:first]):
@@ -47,7 +46,7 @@ class Transport:
             self._refresh_hosts()
         self.pool.addresses[0].send(call)
 
-    async def read(self, endpoint: Endpoint, path: str, body: Mapping[str, Any], checks_liveness: bool) -> Optional[Response]:
+    async def read(self, endpoint: Endpoint, path: str, body: Mapping[str, Any], checks_liveness: bool) -> Response | None:
         """Returns None if the endpoint stood for an unresolved host, whose IP addresses are now in the pool."""
         if loop_time() >= self._next_lookup_at:
             self._refresh_hosts()
@@ -64,7 +63,7 @@ class Transport:
 
     def _update_endpoints(self, host: Host) -> None:
         """Addresses that remain keep their place in the pool and their connections."""
-        addresses: Sequence[Optional[Address]] = host.cached
+        addresses: Sequence[Address | None] = host.cached
         old = self._endpoints.get(host, {})
         new = self._endpoints[host] = {
             address: old.get(address) or Endpoint(self.pool, Dialer(host, address, self._on_socket), self._token)

@@ -1,11 +1,10 @@
 """Runs application code on separate threads, where it cannot delay acquires or renewals."""
 
-from __future__ import annotations
-
 import queue
+from collections.abc import Callable, Hashable
 from contextlib import suppress
 from functools import partial
-from typing import Any, Callable, Dict, Hashable, Optional
+from typing import Any
 
 from .._adapters.green_threads import unpatched
 from .._common.latch import Latch
@@ -22,7 +21,7 @@ class Callbacks:
     """Gives each function its own thread, so that a blocked hook delays no other. Only the engine thread may use it."""
 
     def __init__(self) -> None:
-        self._threads: Dict[Hashable, _CallbackThread] = {}
+        self._threads: dict[Hashable, _CallbackThread] = {}
 
     def submit(self, function: Function, argument: object) -> None:
         key = _key(function)
@@ -30,7 +29,7 @@ class Callbacks:
             self._threads[key] = _CallbackThread()
         self._threads[key].submit(partial(function, argument))
 
-    def flush(self, done: Latch, function: Optional[Function] = None) -> None:
+    def flush(self, done: Latch, function: Function | None = None) -> None:
         """Sets `done` once all earlier calls of `function`, or of all functions, have returned."""
         done.set_after(thread.flush() for key, thread in self._threads.items() if function is None or key == _key(function))
 
@@ -47,7 +46,7 @@ class _CallbackThread:
     """Runs callbacks one at a time, in order."""
 
     def __init__(self) -> None:
-        self._queue: "queue.SimpleQueue[Callable[[], object]]" = unpatched("queue", "SimpleQueue")()
+        self._queue: queue.SimpleQueue[Callable[[], object]] = unpatched("queue", "SimpleQueue")()
         self._is_started = self._has_dropped = False
 
     def submit(self, callback: Callable[[], object]) -> None:

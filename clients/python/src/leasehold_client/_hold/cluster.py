@@ -1,9 +1,7 @@
 """The state that all holds on one cluster share."""
 
-from __future__ import annotations
-
 import math
-from typing import Dict, Hashable, List
+from collections.abc import Hashable
 
 from .._connection.transport import Transport
 from .._selection.constants import LONG_POLLS_MAX, PLAIN_STARTING_HOLDS_MAX, STARTING_HOLDS_MAX
@@ -22,6 +20,6 @@ class Cluster:
         self.releases = PendingReleases()
         self.next_notice_at = {False: 0.0, True: 0.0}
         """The earliest event loop time at which another long wait may be logged, by whether this process holds the lock."""
-        self.holders: Dict[Hashable, List[object]] = {}
+        self.holders: dict[Hashable, list[object]] = {}
         """The granted holds by lock, as of `holders_listed_at`. Only long waits need it, so they rebuild it."""
         self.holders_listed_at = -math.inf

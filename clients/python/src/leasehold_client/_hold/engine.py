@@ -5,8 +5,6 @@ GIL. A forked child creates its own engine, because it does not inherit the thre
 state.
 """
 
-from __future__ import annotations
-
 import asyncio
 import atexit
 import os
@@ -16,8 +14,9 @@ import sys
 import threading
 import time
 import weakref
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import Callable, Dict, Hashable, Iterable, Iterator, List, Protocol, Sequence, Set
+from typing import Protocol
 
 from .._adapters.green_threads import unpatched, uses_green_threads
 from .._common.children import run_after_children
@@ -93,14 +92,14 @@ class Engine:
         self.callbacks = Callbacks()
         self._mailbox = Mailbox(self.loop)
         self._random_digits = ""
-        self.clusters: Dict[Hashable, Cluster] = {}
+        self.clusters: dict[Hashable, Cluster] = {}
         """Keyed by settings, so that a program that creates a `Locks` for each use still shares connections."""
-        self.holds: Set[ActiveHold] = set()
-        self._sockets: "weakref.WeakSet[socket.socket]" = weakref.WeakSet()
+        self.holds: set[ActiveHold] = set()
+        self._sockets: weakref.WeakSet[socket.socket] = weakref.WeakSet()
         self._is_ticking = self.is_exiting = False
         self.stopped = Latch()
         """Set at exit, once no read or watch can continue."""
-        self._thread_exits: List[Latch] = []
+        self._thread_exits: list[Latch] = []
         """One latch per started thread, set when it exits. Only the first thread runs the loop."""
 
     @property
@@ -176,7 +175,7 @@ class Engine:
             except OSError:
                 pass
 
-    def _stop_all(self) -> Set[ActiveHold]:
+    def _stop_all(self) -> set[ActiveHold]:
         """Ends all waits, and makes every later check fail. Returns all holds."""
         stopped = Latch()
 
@@ -190,7 +189,7 @@ class Engine:
         stopped.wait(RELEASE_S_MAX)
         return self.holds.copy()
 
-    def _await_work(self, holds: Set[ActiveHold]) -> Set[ActiveHold]:
+    def _await_work(self, holds: set[ActiveHold]) -> set[ActiveHold]:
         """Gives the program the grace period to release its locks, and releases them if no other thread remains. Returns the rest."""
         deadline = time.monotonic() + EXIT_GRACE_S
         while True:
@@ -253,9 +252,9 @@ class Engine:
                 hold.stop()
 
 
-_engines: Dict[int, Engine] = {}
+_engines: dict[int, Engine] = {}
 """Engines by process id. Each is created on first use."""
-_inherited_engines: List[Engine] = []
+_inherited_engines: list[Engine] = []
 _is_exiting = False
 
 

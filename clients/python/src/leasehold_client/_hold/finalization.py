@@ -8,14 +8,13 @@ The engine thread has been stopped by then, too, at an arbitrary point. The rele
 start no thread, and do not log: a stopped thread may own any mutex. If the hook never runs, the locks expire.
 """
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import json
 import sys
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
-from typing import Callable, Dict, List, Mapping, Protocol, Sequence, Set
+from typing import Protocol
 
 from .._common.timeouts import with_timeout
 from .._connection.call import RELEASE_PATH
@@ -46,10 +45,10 @@ def run_when_finalizing(function: Callable[[], None]) -> None:
     gc.enable()  # Otherwise CPython skips the collection.
 
 
-async def release_all(holds: Sequence[LeftHold]) -> Set[LeftHold]:
+async def release_all(holds: Sequence[LeftHold]) -> set[LeftHold]:
     """Returns the holds whose release a node has confirmed within `RELEASE_WAIT_MS`."""
-    released: Set[LeftHold] = set()
-    pools: Dict[Cluster, List[HttpPool]] = {
+    released: set[LeftHold] = set()
+    pools: dict[Cluster, list[HttpPool]] = {
         cluster: [endpoint.new_http_pool() for endpoint in tuple(cluster.transport.pool.addresses) if endpoint.is_resolved]
         for cluster in {hold.cluster for hold in holds}
     }

@@ -1,11 +1,9 @@
 """Drives one hold: connects its state machine to the cluster and to the user, who may be on any thread."""
 
-from __future__ import annotations
-
 import asyncio
 import math
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import Callable, Dict, Hashable, Iterator, Mapping, Optional, Sequence, Set
 
 from .._common.latch import Latch
 from .._common.log import log
@@ -34,7 +32,7 @@ class Hold:
     an expiry. No mutex is needed; `Latch` explains why that matters.
     """
 
-    reporter: Optional[Reporter] = None
+    reporter: Reporter | None = None
     acquirer = 0
     """The `Actor.number` of the thread or task that started the acquire."""
     _missed_limit_count = 0
@@ -50,7 +48,7 @@ class Hold:
     """Whether the exit has followed that interrupt."""
     is_block_running = False
     """Whether a `with` block has acquired the locks, and has not ended."""
-    _exit_status: Optional[int] = None
+    _exit_status: int | None = None
     is_loss_awaited = False
     """Whether the program was waiting for `lost` when the loss was detected."""
 
@@ -58,10 +56,10 @@ class Hold:
         self,
         engine: Engine,
         cluster: Cluster,
-        fields: Dict[str, object],
+        fields: dict[str, object],
         names: Sequence[str],
         ttl: float,
-        timeout: Optional[float],
+        timeout: float | None,
         max_hold: float,
     ) -> None:
         """Times are in milliseconds. A `timeout` of 0 is a try-lock."""
@@ -81,7 +79,7 @@ class Hold:
         """Set after `lost`, but only by a real loss. An exit, an interrupt and the program itself can set `lost`, too."""
         self._identity = object()
         """Identifies this hold in its errors, which must stay picklable."""
-        self.pins: Set[Latch] = set()
+        self.pins: set[Latch] = set()
         """One latch for each running `pinned` block. It is set when that block ends."""
         self.is_in_use, self._is_expired = True, False
         """Flags set by user threads: `is_in_use` is cleared on release, and `_is_expired` is set when the user observes the expiry."""
@@ -95,16 +93,16 @@ class Hold:
         """The state and the local deadline, as published for user threads."""
         self.created_at = self._resumed_at = engine.now()
         self._wait_deadline = math.inf if timeout is None else self.created_at + (timeout or TRY_LOCK_MS)
-        self._calls: Dict[int, Call] = {}
+        self._calls: dict[int, Call] = {}
         """In-flight calls by request number."""
         self._pool = cluster.transport.pool
-        self._responder: Optional[Destination] = None
+        self._responder: Destination | None = None
         """The address that sent the last response."""
         self._is_starting = self._uses_long_polls = False
         """Whether the hold has or is queued for a slot in `Cluster.start_slots` and `Cluster.long_polls`, respectively."""
-        self._timer: Optional[Bucket] = None
+        self._timer: Bucket | None = None
         self._timer_at = self._notice_at = math.inf
-        self._notice_task: Optional["asyncio.Task[None]"] = None
+        self._notice_task: asyncio.Task[None] | None = None
         self._reset_machine(self.created_at)
 
     def __str__(self) -> str:
@@ -207,7 +205,7 @@ class Hold:
                 return lock_lost(self._names, "released", "its block was interrupted")
         return hold_error(self._machine, self.state(), self._names)
 
-    def acquire_error(self) -> Optional[LeaseholdError]:
+    def acquire_error(self) -> LeaseholdError | None:
         """Returns why a settled hold was never granted, or None if it was granted. Raises if the program is exiting."""
         if self._machine.tokens:
             return None
@@ -215,7 +213,7 @@ class Hold:
             raise exit_error() if self._engine.is_exiting else kept_lock_error(self._names)
         return self.error()
 
-    def end_block(self, exit_status: Optional[int]) -> None:
+    def end_block(self, exit_status: int | None) -> None:
         """Records the ending of the outermost `with` block for the release, unless the block has released the locks itself."""
         if self.is_in_use:
             self._exit_status = LOST_STATUS if self._is_really_lost() else exit_status
@@ -497,7 +495,7 @@ class Hold:
                 self._notice_task = self._engine.loop.create_task(self._explain_wait(own))
         return math.inf
 
-    async def _explain_wait(self, own: Optional[Hold]) -> None:
+    async def _explain_wait(self, own: Hold | None) -> None:
         """A wait gets only one notice, so a temporary failure must not hide a holder in this process."""
         causes = [f"retrying after a failure at {self._machine.failure}"] if self._machine.failure else []
         if own and own.acquirer == self.acquirer and own._fields["owner"] == self._fields["owner"]:
@@ -510,7 +508,7 @@ class Hold:
         self.notice = f"waiting for {self}: {'; '.join(causes)}"
         self.notice_ready.set()
 
-    def _find_own_holder(self, now: float) -> Optional[Hold]:
+    def _find_own_holder(self, now: float) -> Hold | None:
         """Returns a hold of this process that has had one of these locks since before this request, which may be nested in its work."""
         cluster = self.cluster
         if cluster.holders_listed_at < max(self.created_at, now - NOTICE_AFTER_S * 1000):

@@ -1,18 +1,14 @@
 """Runs a coroutine on the engine thread for a thread or task of the application."""
 
-from __future__ import annotations
-
 import asyncio
-from typing import Awaitable, Callable, Generic, Optional, TypeVar
+from collections.abc import Awaitable, Callable
 
 from .._common.async_wait import wait_until_set
 from .._common.latch import Latch
 from .engine import Engine, exit_error
 
-T = TypeVar("T")
 
-
-class Job(Generic[T]):
+class Job[T]:
     """Like `asyncio.run_coroutine_threadsafe`, but without a mutex; `Latch` explains why."""
 
     _result: T
@@ -20,7 +16,7 @@ class Job(Generic[T]):
     def __init__(self, engine: Engine, function: Callable[[], Awaitable[T]]) -> None:
         self._engine, self._function = engine, function
         self._done = Latch()
-        self._error: Optional[Exception] = None
+        self._error: Exception | None = None
         engine.stopped.add_callback(self._done.set)
         engine.call(self._start)
 
@@ -51,7 +47,7 @@ class Job(Generic[T]):
         return self._result
 
     def _start(self) -> None:
-        self._task: "asyncio.Task[None]" = self._engine.loop.create_task(self._run())
+        self._task: asyncio.Task[None] = self._engine.loop.create_task(self._run())
 
     async def _run(self) -> None:
         try:

@@ -1,9 +1,8 @@
 """A FIFO limit on concurrent requests."""
 
-from __future__ import annotations
-
 from collections import OrderedDict
-from typing import Callable, Protocol, Set
+from collections.abc import Callable
+from typing import Protocol
 
 
 class Waiter(Protocol):
@@ -15,8 +14,8 @@ class Limiter:
 
     def __init__(self, limit: Callable[[], float]) -> None:
         self._limit = limit
-        self._active: Set[Waiter] = set()
-        self._queue: "OrderedDict[Waiter, None]" = OrderedDict()
+        self._active: set[Waiter] = set()
+        self._queue: OrderedDict[Waiter, None] = OrderedDict()
 
     @property
     def has_capacity(self) -> bool:

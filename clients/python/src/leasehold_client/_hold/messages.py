@@ -1,9 +1,7 @@
 """Builds the exceptions and messages that explain why a hold ended."""
 
-from __future__ import annotations
-
 import math
-from typing import Mapping, Sequence
+from collections.abc import Mapping, Sequence
 
 from .._connection.failure import TIMED_OUT
 from ..errors import LeaseholdError, LockLost, NotAcquired, Refused, Unavailable
@@ -53,7 +51,7 @@ def hold_error(machine: StateMachine, state: str, locks: Sequence[str]) -> Lease
     return NotAcquired(f"cancelled the wait for {names}", reason)
 
 
-def lock_lost(locks: Sequence[str], reason: str, cause: str = "", note: "str | None" = None) -> LockLost:
+def lock_lost(locks: Sequence[str], reason: str, cause: str = "", note: str | None = None) -> LockLost:
     return LockLost(f"lost {', '.join(locks)}: {cause or LOSS_MESSAGES[reason]}" + (f' ("{note}")' if note else ""), reason, note)
 
 

@@ -1,10 +1,8 @@
 """Log messages that explain a long wait: who holds the lock, or why no node is reachable."""
 
-from __future__ import annotations
-
 import asyncio
+from collections.abc import Sequence
 from contextlib import suppress
-from typing import Optional, Sequence
 
 from .._connection.read_request import ReadRequest
 from .cluster import Cluster
@@ -28,7 +26,7 @@ def claim_notice(cluster: Cluster, is_self_wait: bool) -> bool:
     return True
 
 
-async def describe_holders(cluster: Cluster, namespace: object, names: Sequence[str]) -> Optional[str]:
+async def describe_holders(cluster: Cluster, namespace: object, names: Sequence[str]) -> str | None:
     """Describes the first of these locks that is held or reserved. Returns None if there is none, or the lookup fails."""
     with suppress(Exception):  # The hold's own requests report failures.
         for name in names:

@@ -1,8 +1,6 @@
 """Background releases that no node has confirmed yet. A later acquire of the same lock must not overtake them."""
 
-from __future__ import annotations
-
-from typing import Dict, Hashable, Optional, Sequence
+from collections.abc import Hashable, Sequence
 
 from .._common.latch import Latch
 from .._selection.constants import PENDING_RELEASES_MAX
@@ -12,8 +10,8 @@ class PendingReleases:
     """The pending releases, each represented by a latch that is set once it is confirmed or abandoned."""
 
     def __init__(self) -> None:
-        self.pending: Dict[Latch, Sequence[Hashable]] = {}
-        self._by_lock: Dict[Hashable, Dict[Latch, None]] = {}
+        self.pending: dict[Latch, Sequence[Hashable]] = {}
+        self._by_lock: dict[Hashable, dict[Latch, None]] = {}
 
     def add(self, release: Latch, locks: Sequence[Hashable]) -> None:
         self.pending[release] = locks
@@ -26,7 +24,7 @@ class PendingReleases:
             if not self._by_lock[lock]:
                 del self._by_lock[lock]
 
-    def find_blocking(self, locks: Sequence[Hashable]) -> Optional[Latch]:
+    def find_blocking(self, locks: Sequence[Hashable]) -> Latch | None:
         """Returns a release that an acquire of these locks must wait for. If too many are pending, that is any of them."""
         for lock in locks:
             if lock in self._by_lock:

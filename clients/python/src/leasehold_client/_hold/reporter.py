@@ -1,14 +1,12 @@
 """Calls the `on_lock` hook."""
 
-from __future__ import annotations
-
-from typing import Dict, Optional, Sequence
+from collections.abc import Sequence
 
 from .._report import Hook, LockReport, Outcome
 from .engine import Engine
 from .state_machine import HELD, LOST, REFUSED, RELEASED, WAITING, StateMachine
 
-_OUTCOMES_WITHOUT_GRANT: Dict[str, Outcome] = {REFUSED: "busy", RELEASED: "cancelled"}
+_OUTCOMES_WITHOUT_GRANT: dict[str, Outcome] = {REFUSED: "busy", RELEASED: "cancelled"}
 
 
 class Reporter:
@@ -17,8 +15,8 @@ class Reporter:
     def __init__(self, engine: Engine, hook: Hook, names: Sequence[str], started_at: float) -> None:
         self._callbacks, self._hook, self._names = engine.callbacks, hook, tuple(names)
         self._started_at = started_at
-        self._settled_at: Optional[float] = None
-        self._hold_time: Optional[float] = None
+        self._settled_at: float | None = None
+        self._hold_time: float | None = None
         self._is_finished = False
 
     def update(self, machine: StateMachine, now: float) -> None:
@@ -38,7 +36,7 @@ class Reporter:
             elif machine.is_done:
                 self._submit("released")
 
-    def _submit(self, outcome: Outcome, loss_reason: Optional[str] = None) -> None:
+    def _submit(self, outcome: Outcome, loss_reason: str | None = None) -> None:
         assert self._settled_at is not None
         report = LockReport(self._names, outcome, (self._settled_at - self._started_at) / 1000, self._hold_time, loss_reason)
         self._callbacks.submit(self._hook, report)

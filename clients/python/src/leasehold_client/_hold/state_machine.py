@@ -3,10 +3,8 @@
 The Go, Java and TypeScript clients follow the same rules, which tests/vectors/README.md specifies. All times are in milliseconds.
 """
 
-from __future__ import annotations
-
 import math
-from typing import Dict, Mapping, Optional, Tuple
+from collections.abc import Mapping
 
 from .._connection.call import HOLD_PATH, RELEASE_PATH, Request
 from .._connection.failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure, describe_response
@@ -33,7 +31,7 @@ class StateMachine:
     """The state of one hold, from its first request until its release completes."""
 
     def __init__(
-        self, fields: Mapping[str, object], *, ttl: float, wait: bool, timeout: Optional[float], now: float, max_hold: float = math.inf
+        self, fields: Mapping[str, object], *, ttl: float, wait: bool, timeout: float | None, now: float, max_hold: float = math.inf
     ) -> None:
         self.state = WAITING
         self.started_at = now
@@ -42,7 +40,7 @@ class StateMachine:
         """Why the hold ended."""
         self.response: Mapping[str, object] = {}
         """The most recent response that describes the hold's queue position or why it ended."""
-        self.tokens: Tuple[str, ...] = ()
+        self.tokens: tuple[str, ...] = ()
         self.grants: object = None
         """The `locks` field of the response that granted the hold."""
         self.local_deadline = -math.inf
@@ -53,9 +51,9 @@ class StateMachine:
         """Whether a held lock is renewed. If not, it lapses at the local deadline."""
         self.is_block_running = False
         """Whether a `with` block is using the locks. The release after a loss does not wait for its end, and must report a failure."""
-        self.exit_status: Optional[int] = None
+        self.exit_status: int | None = None
         """Sent with the release, unless it is None."""
-        self.failure: Optional[Failure] = None
+        self.failure: Failure | None = None
         """The highest-ranked failure since the last successful response."""
         self.address_count = 1
         self.not_before = -math.inf
@@ -68,16 +66,16 @@ class StateMachine:
         """Whether the first request may be sent. Too many concurrent first requests would time out."""
         self.may_long_poll = True
         """Whether requests may use long polling. Without a WebSocket, each long poll occupies a connection."""
-        self.in_flight: Dict[int, Request] = {}
+        self.in_flight: dict[int, Request] = {}
         """The requests whose responses are still accepted, by number."""
         self._fields, self._ttl, self._should_wait = fields, ttl, wait
         self._response_timeout = min(ttl * TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX)
         self._wait_deadline = math.inf if timeout is None else now + timeout
         self._path = HOLD_PATH
-        self.current: Optional[Request] = None
+        self.current: Request | None = None
         """The newest request, until it completes or times out."""
         self._retry_at = now
-        self._last_completed: Optional[Request] = None
+        self._last_completed: Request | None = None
         """The most recent request, if it succeeded. The next request is scheduled relative to it."""
         self._attempt_count = self._request_count = 0
         self.release_deadline = now
@@ -94,7 +92,7 @@ class StateMachine:
         self._is_state_stale = False
         """Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile."""
 
-    def next_request(self, now: float) -> Optional[Request]:
+    def next_request(self, now: float) -> Request | None:
         """Returns the request to send now, if any. Call it until it returns None."""
         if self.current and now >= self.current.overdue_at:
             self._record_failure(self.current, Failure(self.current.node, TIMED_OUT, RANK_NO_RESPONSE), now)
@@ -229,7 +227,7 @@ class StateMachine:
     def _new_request(self, now: float) -> Request:
         self._request_count += 1
         self.started_at = now if self._request_count == 1 else self.started_at
-        body: Dict[str, object] = {"id": self._fields.get("id")}
+        body: dict[str, object] = {"id": self._fields.get("id")}
         wait = 0.0
         if self._path == HOLD_PATH:
             self._attempt_count += 1
@@ -327,7 +325,7 @@ class StateMachine:
         else:
             self._end(FAILED, reason, now, response, release=self._attempt_count > 1)
 
-    def _end(self, state: str, reason: str, now: float, response: Optional[Mapping[str, object]] = None, release: bool = True) -> None:
+    def _end(self, state: str, reason: str, now: float, response: Mapping[str, object] | None = None, release: bool = True) -> None:
         if state == LOST and self.tokens and self.is_block_running:
             self.exit_status = LOST_STATUS
         self.state, self.reason = state, reason
@@ -345,7 +343,7 @@ class StateMachine:
         self.current = None
 
 
-def _parse_tokens(locks: object) -> Tuple[str, ...]:
+def _parse_tokens(locks: object) -> tuple[str, ...]:
     """Returns the fencing tokens of a response in request order, or an empty tuple if any is missing or invalid."""
     tokens = []
     for lock in locks if isinstance(locks, list) else ():

@@ -1,7 +1,5 @@
 """Detects a connection that has gone silent, independently of any TTL."""
 
-from __future__ import annotations
-
 import math
 
 from .constants import PING_WAIT_MS, PING_WAIT_ROUND_TRIPS, PING_WAITS, SILENCE_MS

@@ -1,13 +1,9 @@
 """Orders the addresses of a cluster."""
 
-from __future__ import annotations
-
 import math
-from typing import Dict, Generic, List, Sequence, TypeVar
+from collections.abc import Sequence
 
 from .constants import LEADER_COOLDOWN_MS, RECONNECT_INTERVAL_MS, SEARCH_BACKOFF_MAX_MS, SEARCH_BACKOFF_MIN_MS, SLOW_DOWN_MAX_MS
-
-A = TypeVar("A")
 
 
 class _Record:
@@ -15,13 +11,13 @@ class _Record:
     not_before = 0.0
 
 
-class Pool(Generic[A]):
+class Pool[A]:
     """Events for an address that is not in the pool are ignored."""
 
     def __init__(self) -> None:
-        self.addresses: List[A] = []
+        self.addresses: list[A] = []
         """Holds, reads and watches all use the first one."""
-        self._records: Dict[A, _Record] = {}
+        self._records: dict[A, _Record] = {}
         self._is_on_leader = False
         self._next_search_at, self._search_backoff = -math.inf, 0
 

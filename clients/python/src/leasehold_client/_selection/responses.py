@@ -1,9 +1,6 @@
 """Classifies the responses that are not the result of their call."""
 
-from __future__ import annotations
-
 import re
-from typing import Tuple
 
 from .constants import SLOW_DOWN_DEFAULT_MS, SLOW_DOWN_MAX_MS
 
@@ -27,7 +24,7 @@ class ErrorResponse:
         self._body_delay = delay if isinstance(delay, (int, float)) and delay > 0 else 0
         self._header_delay = int(retry_after) * 1000 if re.fullmatch(" *[0-9]{1,9} *", retry_after) else 0
 
-    def classify(self, kind: str) -> Tuple[str, float]:
+    def classify(self, kind: str) -> tuple[str, float]:
         """Returns the verdict, and how long to delay new acquires and reads.
 
         No error is final for a renewal: a lagging node may reject an access token that the others accept.

@@ -1,8 +1,7 @@
 """In-memory clients for unit tests: the real client, with a lock table in place of the network."""
 
-from __future__ import annotations
-
-from typing import Callable, Dict, NoReturn, Optional, Tuple
+from collections.abc import Callable
+from typing import NoReturn
 
 from .._arguments import Name, normalize_name
 from .._async import AsyncLocks
@@ -20,7 +19,7 @@ __all__ = ["AsyncFakeLocks", "FakeLocks"]
 
 class BaseFakeLocks(BaseLocks):
     def __init__(
-        self, *, share: Optional[BaseFakeLocks] = None, owner: Optional[str] = None, ttl: float = 30.0, on_lock: Optional[Hook] = None
+        self, *, share: BaseFakeLocks | None = None, owner: str | None = None, ttl: float = 30.0, on_lock: Hook | None = None
     ) -> None:
         """Starts with no locks, or competes for the locks of the fake `share`. The environment is ignored."""
         super().__init__(ADDRESS, namespace="", token="", tls_ca="", owner=owner, ttl=ttl, on_lock=on_lock)
@@ -40,7 +39,7 @@ class BaseFakeLocks(BaseLocks):
         """Force-releases the lock and its reservations. Its holders have detected the loss when this returns."""
         self._apply(lambda: self._memory.lose(normalize_name(name), note))
 
-    def cluster(self) -> Tuple[Engine, Cluster, Dict[str, object]]:
+    def cluster(self) -> tuple[Engine, Cluster, dict[str, object]]:
         if self._memory.engine is not engine():
             raise LeaseholdError("cannot use the fake: its locks are in the parent of this forked process; create a new one")
         return self._memory.engine, self._cluster, {"owner": self._owner or default_owner()}

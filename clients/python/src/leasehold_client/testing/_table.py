@@ -1,11 +1,9 @@
 """The fake's lock table. It follows crates/state-machine/RULES.md. Times are in milliseconds."""
 
-from __future__ import annotations
-
 import itertools
 from collections import deque
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import Callable, Deque, Dict, List, Optional, Sequence
 
 from .._hold.engine import Engine
 from .._info import Json
@@ -20,14 +18,14 @@ class Claim:
 
     name: str
     mode: str
-    permits: Optional[int]
-    limit: Optional[int]
+    permits: int | None
+    limit: int | None
     body: Json
-    group: List[Claim] = field(repr=False)
+    group: list[Claim] = field(repr=False)
     """All claims of the request, which are granted together."""
     state: str = QUEUED
     token: int = 0
-    slot: Optional[int] = None
+    slot: int | None = None
     granted_at: float = 0.0
     ends_at: float = 0.0
 
@@ -42,21 +40,21 @@ class Claim:
 
 class LockTable:
     def __init__(self, engine: Engine, on_change: Callable[[], None]) -> None:
-        self.locks: Dict[str, List[Claim]] = {}
+        self.locks: dict[str, list[Claim]] = {}
         """The claims on each lock, in arrival order."""
-        self.events: Deque[Json] = deque(maxlen=EVENTS_MAX)
+        self.events: deque[Json] = deque(maxlen=EVENTS_MAX)
         self.revision = 0
         """The number of events so far."""
         self._engine, self._on_change = engine, on_change
         self._tokens = itertools.count(1)
 
-    def claims(self, name: str, *states: str) -> List[Claim]:
+    def claims(self, name: str, *states: str) -> list[Claim]:
         return [claim for claim in self.locks.get(name, ()) if claim.state in states]
 
-    def find_blocked(self, group: Sequence[Claim]) -> Optional[Claim]:
+    def find_blocked(self, group: Sequence[Claim]) -> Claim | None:
         return next((claim for claim in group if _is_blocked(claim, self.locks.get(claim.name, ()))), None)
 
-    def find_deadlock(self, group: Sequence[Claim]) -> List[Claim]:
+    def find_deadlock(self, group: Sequence[Claim]) -> list[Claim]:
         """Returns the waits that could never end if `group` were queued, assuming that every actor that is not waiting releases."""
         stuck = [claim for name in self.locks for claim in self.claims(name, QUEUED, GRANTED)] + list(group)
         while group[0] in stuck:

@@ -1,11 +1,9 @@
 """The fake's transport: serves the calls of docs/reference/http.md from a lock table, on the engine thread."""
 
-from __future__ import annotations
-
 import itertools
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Dict, List, Optional, Sequence
 
 from .._common.async_wait import wait_until_set
 from .._common.latch import Latch
@@ -33,7 +31,7 @@ _CONTROL_CHARACTER = re.compile("[\x00-\x1f\x7f-\x9f]")
 @dataclass
 class _Request:
     hold: Hold
-    claims: List[Claim]
+    claims: list[Claim]
     renewed_at: float
 
 
@@ -44,8 +42,8 @@ class MemoryTransport(Transport):
         super().__init__(parse_nodes([ADDRESS], None), AccessToken("", str), engine.track_socket)
         self.engine = engine
         self._table = LockTable(engine, self._on_change)
-        self._requests: Dict[str, _Request] = {}
-        self._waiting: Dict[str, Call] = {}
+        self._requests: dict[str, _Request] = {}
+        self._waiting: dict[str, Call] = {}
         """The long polls of queued requests, by hold id."""
         self._changed = Latch()
 
@@ -108,7 +106,7 @@ class MemoryTransport(Transport):
             200, {"events": [event for event in reversed(events) if _is_selected(event["name"], body)], "revision": table.revision}
         )
 
-    def _admit(self, call: Call) -> Optional[Response]:
+    def _admit(self, call: Call) -> Response | None:
         """Grants or queues a new request, or returns the response that rejects it."""
         body: Json = call.request.body
         claims = _parse_claims(body)
@@ -139,7 +137,7 @@ class MemoryTransport(Transport):
                 for claim in self._requests.pop(hold_id).claims:
                     self._table.expire(claim)
 
-    def _release(self, hold_id: str) -> Optional[_Request]:
+    def _release(self, hold_id: str) -> _Request | None:
         self._waiting.pop(hold_id, None)
         request = self._requests.pop(hold_id, None)
         for claim in request.claims if request else ():
@@ -169,8 +167,8 @@ def _is_selected(name: str, body: Json) -> bool:
     return bool(name == body["name"]) if "name" in body else name.startswith(body["prefix"])
 
 
-def _parse_claims(body: Json) -> List[Claim]:
-    group: List[Claim] = []
+def _parse_claims(body: Json) -> list[Claim]:
+    group: list[Claim] = []
     for entry in body["locks"]:
         lock: Json = {"name": entry} if isinstance(entry, str) else entry
         mode = "permits" if "permits" in lock else lock.get("mode", "exclusive")
