@@ -8,7 +8,7 @@ from urllib.parse import urljoin
 CODE_OR_LINK = re.compile(r"```.*?```|`[^`\n]*`|\]\((?P<target>[^)#][^)]*)\)", re.DOTALL)
 
 
-def resolve(match: "re.Match[str]") -> str:
+def resolve(match: re.Match[str]) -> str:
     return f"]({urljoin(sys.argv[1], match['target'])})" if match["target"] else match[0]
 
 

@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 import json
 import secrets
+from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import Any, AsyncIterator
+from typing import Any
 
 from launcher import processes
 from launcher.cluster import Node, reserve_addresses

@@ -10,8 +10,9 @@ import json
 import re
 import secrets
 import signal
+from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
-from typing import Any, AsyncIterator, Sequence, Union
+from typing import Any
 
 from launcher.processes import environment, kill
 
@@ -20,7 +21,7 @@ from .cluster import LONG_TTL_MS
 from .transcript import Transcript
 
 # A name, or a list of names and of pairs of a name and its mode: "shared", or "PERMITS/LIMIT".
-Locks = Union[str, Sequence[Union[str, "tuple[str, str]"]]]
+Locks = str | Sequence[str | tuple[str, str]]
 
 
 def _encode(text: object) -> str:

@@ -12,8 +12,8 @@ import sys
 import tempfile
 import time
 import traceback
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Sequence
 
 from launcher import processes
 from launcher.processes import CommandError

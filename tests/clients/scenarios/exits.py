@@ -6,8 +6,8 @@ docs/reference/clients.md has the rule, under "Exit". Every `exit-*` scenario ru
 from __future__ import annotations
 
 import signal
+from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Awaitable, Callable
 
 from harness.checks import bounded, require, require_equal, until
 from harness.cluster import LONG_TTL_MS, Cluster

@@ -78,7 +78,7 @@ async def work_async(number):
                 await lock.release()
         except LockError as error:
             log_error(worker, error)
-        except (RedisError, asyncio.TimeoutError) as error:
+        except (TimeoutError, RedisError) as error:
             log_error(worker, error)
             node = (node + 1) % len(clients)
         await asyncio.sleep(random.uniform(0, 2 * PAUSE_S))

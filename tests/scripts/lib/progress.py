@@ -1,7 +1,7 @@
 """Logs and waits for the steps of the scripts in tests/scripts/deploy."""
 
 import time
-from typing import Callable
+from collections.abc import Callable
 
 
 def log(text: str) -> None:

@@ -10,9 +10,10 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections import defaultdict
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from functools import partial
-from typing import Any, Callable, Coroutine
+from typing import Any
 from urllib.parse import unquote
 
 from shutdown import EXIT_STEPS, exit_on_sigterm

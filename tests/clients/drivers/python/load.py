@@ -5,7 +5,8 @@ from __future__ import annotations
 import asyncio
 import importlib
 import itertools
-from typing import AsyncContextManager, Callable
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 
 from leasehold_client import AsyncLocks
 
@@ -29,7 +30,7 @@ class Load:
     def stop(self) -> None:
         self._is_stopping = True
 
-    async def _repeat(self, lock: Callable[[str], AsyncContextManager[object]], prefix: str) -> None:
+    async def _repeat(self, lock: Callable[[str], AbstractAsyncContextManager[object]], prefix: str) -> None:
         for number in itertools.count():
             if self._is_stopping:
                 return

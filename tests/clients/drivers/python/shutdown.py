@@ -6,7 +6,7 @@ import atexit
 import signal
 import sys
 import threading
-from typing import Callable
+from collections.abc import Callable
 
 assert "leasehold_client" not in sys.modules
 

@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import Any, Callable, Coroutine
+from typing import Any
 
 from driver import LEADER_TTL_S, Driver, Work, report
 from leasehold_client import AsyncLock, AsyncLocks, LeaseholdError

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import threading
+from collections.abc import Callable
 from concurrent.futures import Future
 from queue import SimpleQueue
-from typing import Any, Callable
+from typing import Any
 
 from driver import LEADER_TTL_S, Driver, Work, report
 from leasehold_client import LeaseholdError, Lock, Locks

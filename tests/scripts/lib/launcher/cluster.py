@@ -15,9 +15,10 @@ import os
 import signal
 import socket
 import ssl
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Container, NamedTuple, Sequence
+from typing import NamedTuple
 
 from .processes import CommandError, Word, bounded, kill, output, start_logged, until
 
@@ -132,7 +133,7 @@ class Node:
 
         try:
             head, _, reply = (await asyncio.wait_for(exchange(), self.timeout_s)).decode().partition("\r\n\r\n")
-        except (OSError, asyncio.TimeoutError) as error:
+        except OSError as error:
             return 0, repr(error)
         return int(head.split()[1]) if head else 0, reply
 

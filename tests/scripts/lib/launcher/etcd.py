@@ -6,7 +6,7 @@ own hosts.
 
 from __future__ import annotations
 
-from typing import Sequence
+from collections.abc import Sequence
 
 from .cluster import Node
 from .processes import Word

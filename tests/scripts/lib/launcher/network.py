@@ -12,8 +12,8 @@ import struct
 import subprocess
 import threading
 import time
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Sequence
 
 from .cluster import Address, Node
 from .hosts import add_host, address_of

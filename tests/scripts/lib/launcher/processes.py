@@ -6,11 +6,11 @@ import asyncio
 import contextlib
 import os
 import time
+from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Awaitable, Callable, NamedTuple, TypeVar, Union
+from typing import NamedTuple
 
-T = TypeVar("T")
-Word = Union[str, Path]
+Word = str | Path
 
 # Only detects a hang. No test comes near it, even on a loaded machine.
 DEADLINE_S = 60.0
@@ -75,14 +75,14 @@ async def kill(process: asyncio.subprocess.Process) -> None:
     await process.wait()
 
 
-async def bounded(what: str, work: Awaitable[T]) -> T:
+async def bounded[T](what: str, work: Awaitable[T]) -> T:
     try:
         return await asyncio.wait_for(work, DEADLINE_S)
-    except asyncio.TimeoutError:
+    except TimeoutError:
         raise Hang(f"timed out waiting until {what}") from None
 
 
-async def until(what: str, condition: Callable[[], Union[object, Awaitable[object]]], interval_s: float = 0.03) -> None:
+async def until(what: str, condition: Callable[[], object | Awaitable[object]], interval_s: float = 0.03) -> None:
     deadline = time.monotonic() + DEADLINE_S
     while True:
         result = condition()

@@ -9,11 +9,10 @@ import os
 import resource
 import signal
 import subprocess
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import Callable
 
 from launcher.hosts import SCRATCH, drop_packets, has_dropped
 from launcher.processes import start_logged

@@ -40,7 +40,7 @@ class Node(cluster.Node):
     async def stop_or_kill(self, timeout_s: float = STOP_TIMEOUT_S) -> None:
         try:
             await asyncio.wait_for(self.stop(), timeout_s)
-        except asyncio.TimeoutError:
+        except TimeoutError:
             # There is no wait for the exit, because a process cannot exit while its disk hangs.
             with contextlib.suppress(ProcessLookupError):
                 self.process.kill()

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import re
-from typing import Awaitable, Callable, NamedTuple
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
 
 from launcher.cluster import ROOT
 

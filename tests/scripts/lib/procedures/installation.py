@@ -15,8 +15,9 @@ import shutil
 import signal
 import socket
 import time
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, Iterator
+from typing import Any
 
 from launcher.cluster import Address, Node
 from launcher.processes import DEADLINE_S, Hang, Result, Word, bounded, kill, run, until

@@ -9,8 +9,8 @@ import shutil
 import tempfile
 import time
 import traceback
+from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Iterator, Sequence
 
 from launcher.processes import CommandError, Hang
 

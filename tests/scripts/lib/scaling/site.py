@@ -8,7 +8,7 @@ import tempfile
 from collections.abc import Coroutine, Sequence
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from harness.cluster import LONG_TTL_MS
 from harness.driver import Driver, Handle
@@ -16,8 +16,6 @@ from launcher.cluster import Address, Cluster, Node, reserve_addresses
 from launcher.processes import output
 
 from .protocols import Connection, Grpc, Http, Resp, WebSocket
-
-C = TypeVar("C", bound=Connection)
 
 # A lock that is always held, by the principal "bystander", and one that never is.
 HELD, FREE = "held", "free"
@@ -65,7 +63,7 @@ class Site:
         self.token = await self._grant("app")
         await self._call_all("hold", [hold(HELD)], await self._grant("bystander"))
 
-    async def connect(self, kind: type[C], address: Address, token: str = "") -> C:
+    async def connect[C: Connection](self, kind: type[C], address: Address, token: str = "") -> C:
         reader, writer = await asyncio.open_connection(*address)
         self.cleanup.callback(writer.close)
         return kind(reader, writer, token or self.token)
