@@ -32,7 +32,7 @@ fn read_older_than_completed_write_is_detected() {
 
 #[test]
 fn read_of_superseded_holder_is_detected() {
-    let fixture = sample_log().with_grant("a", 2, 26, 32).with_read("a", 33, 40, 9, &[(1, EXCLUSIVE)]);
+    let fixture = Fixture::default().with_grant("a", 2, 26, 32).with_read("a", 33, 40, 9, &[(1, EXCLUSIVE)]);
     fixture.assert_violated(C12, &["token 1", "token 2 had already been granted"]);
 }
 
@@ -52,7 +52,7 @@ fn read_of_multiple_shared_holders_passes() {
 
 #[test]
 fn read_of_released_holder_is_detected() {
-    let fixture = sample_log().with_release("a", 1, 18, 22).with_read("a", 30, 40, 9, &[(1, EXCLUSIVE)]);
+    let fixture = Fixture::default().with_release("a", 1, 18, 22).with_read("a", 30, 40, 9, &[(1, EXCLUSIVE)]);
     fixture.assert_violated(C12, &["token 1, which had already been released"]);
 }
 

@@ -11,7 +11,8 @@ const PERMIT: Mode = Mode::Permits { permits: 1, limit: 2 };
 /// Adds a grant that completes at `token` × 100 ms.
 fn with_permit(fixture: Fixture, token: u64, slot: Option<u32>, min_hold_ms: u64) -> Fixture {
     let fixture = fixture.with_custom_grant("a", token, 0, token * 100, |acquire| {
-        (acquire.mode, acquire.min_hold_ms) = (observed_mode(PERMIT), min_hold_ms);
+        acquire.mode = observed_mode(PERMIT);
+        acquire.min_hold_ms = min_hold_ms;
     });
     fixture.replace_last_slot_and_min_hold(slot, min_hold_ms)
 }
@@ -41,6 +42,7 @@ fn slot_missing_from_response_is_detected() {
     let Outcome::Granted(mut granted) = granted_outcome_with("a", 1, PERMIT, LeaseId(1), 1_000) else { unreachable!() };
     Arc::make_mut(&mut granted.grants)[0].slot = Some(0);
     let log = Fixture::default().log_bootstrap().log_entry(10, acquire, Outcome::Granted(granted)).finish_node_log(1);
-    with_permit(log.clone(), 1, Some(0), 0).assert_holds_with_valid_log(C18);
-    with_permit(log, 1, None, 0).assert_violated(C18, &["slot None", "Some(0) in the log"]);
+    let granted = log.with_custom_grant("a", 1, 0, 100, |acquire| acquire.mode = observed_mode(PERMIT));
+    granted.clone().replace_last_slot_and_min_hold(Some(0), 0).assert_holds_with_valid_log(C18);
+    granted.replace_last_slot_and_min_hold(None, 0).assert_violated(C18, &["slot None", "Some(0) in the log"]);
 }
