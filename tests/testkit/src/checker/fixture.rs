@@ -375,3 +375,8 @@ pub(super) fn granted_outcome_with(lock: &str, token: u64, mode: Mode, lease: Le
 pub(super) fn queued_outcome(ahead: u32, deadline: u64) -> Outcome {
     Outcome::Queued(QueueOutcome { ahead, deadline: LogTime(deadline) })
 }
+
+/// Adds a denied try-lock of the lock `a`.
+pub(super) fn with_denial(fixture: Fixture, sent: u64, done: u64) -> Fixture {
+    fixture.with_call("a", sent, Some(done), Call::Acquire(default_acquire(900 + sent)), Response::Held)
+}

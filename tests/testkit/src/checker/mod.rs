@@ -25,6 +25,8 @@ mod facts;
 mod fixture;
 #[cfg(test)]
 mod history_tests;
+#[cfg(test)]
+mod log_evidence_tests;
 mod outages;
 mod replay;
 
@@ -115,5 +117,27 @@ fn limit_undecided_locks(report: &mut Report) {
         report.check(Invariant::Linearizable, false, || {
             format!("{} locks are too hard to decide, {allowed} may be: {}", undecided.len(), undecided.join(", "))
         });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Invariant::Linearizable;
+    use super::fixture::Fixture;
+    use crate::history::{Call, Mode, Release, Response};
+
+    #[test]
+    fn undecided_search_is_reported_as_violation() {
+        // Many indistinguishable holders, followed by an impossible read.
+        let mut fixture = Fixture::default();
+        for token in 1..=40 {
+            fixture = fixture.with_custom_grant("a", token, 0, 10, |acquire| acquire.mode = Mode::Shared);
+            let release = Call::Release(Release { token });
+            fixture = fixture.with_call("a", 20, None, release, Response::Unknown);
+        }
+        let odd: Vec<(u64, Mode)> = (1..=39).step_by(2).map(|token| (token, Mode::Shared)).collect();
+        let even: Vec<(u64, Mode)> = (2..=40).step_by(2).map(|token| (token, Mode::Shared)).collect();
+        let fixture = fixture.with_read("a", 50, 60, 0, &odd).with_read("a", 70, 80, 0, &even);
+        fixture.assert_violated(Linearizable, &["too hard to decide", "default/a"]);
     }
 }

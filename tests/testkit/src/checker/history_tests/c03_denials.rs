@@ -1,10 +1,6 @@
-use super::super::fixture::{Fixture, default_acquire, granted_outcome, request_id};
+use super::super::fixture::{Fixture, default_acquire, request_id, with_denial};
 use crate::checker::Invariant::C3;
 use crate::history::{Acquire, Call, Response};
-
-fn with_denial(fixture: Fixture, sent: u64, done: u64) -> Fixture {
-    fixture.with_call("a", sent, Some(done), Call::Acquire(default_acquire(900 + sent)), Response::Held)
-}
 
 fn released_lock_fixture() -> Fixture {
     Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 50, 60)
@@ -60,26 +56,6 @@ fn waiter_justifies_denial_until_wait_ends() {
     with_denial(unknown(), 500, 510).assert_holds(C3);
     let cancelled = unknown().with_call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
     with_denial(cancelled, 500, 510).assert_violated(C3, &["was denied"]);
-}
-
-/// The client was killed, so only the log shows when its lease expired.
-#[test]
-fn unobserved_grant_justifies_denial_until_it_ends_in_log() {
-    let log = || {
-        let log =
-            Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1)).log_tick(1_010);
-        let log = log
-            .log_acquire(1_020, "b", 2, None, granted_outcome("b", 2))
-            .log_release(1_030, "b", 2, true)
-            .finish_node_log(1);
-        let log = log.with_grant("b", 2, 1_015, 1_025).with_release("b", 2, 1_028, 1_040);
-        log.with_call("a", 5, None, Call::Acquire(default_acquire(1)), Response::Unknown)
-    };
-    with_denial(log(), 1_024, 1_030).assert_holds_with_valid_log(C3);
-    with_denial(log(), 1_026, 1_030).assert_violated(C3, &["default/a", "was denied"]);
-    let never_logged = log().with_call("c", 1_000, None, Call::Acquire(default_acquire(3)), Response::Unknown);
-    let denied = never_logged.with_call("c", 1_005, Some(1_010), Call::Acquire(default_acquire(4)), Response::Held);
-    denied.assert_violated(C3, &["default/c", "was denied"]);
 }
 
 /// By the time of the cancel, the lease had expired and the lock delay had started.

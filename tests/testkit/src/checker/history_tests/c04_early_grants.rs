@@ -1,4 +1,4 @@
-use super::super::fixture::{Fixture, acquire_op_with, default_acquire, granted_outcome, session_id};
+use super::super::fixture::{Fixture, default_acquire, session_id};
 use crate::checker::Invariant::C4;
 use crate::history::{Acquire, Call, Mode, Response};
 
@@ -151,28 +151,4 @@ fn conversion_may_be_force_released_under_unobserved_token() {
     // A token that another client received cannot be the result of the conversion.
     let another = fixture().with_grant("a", 3, 25, 35).with_force_release("a", 3, 40, 45).with_assume_held("a", 1, 50);
     another.assert_violated(C4, &["relied on token 1", "token 3"]);
-}
-
-#[test]
-fn release_missing_from_log_does_not_justify_early_grant() {
-    let fixture = Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 20, 30).with_grant("a", 2, 40, 50);
-    let fixture = fixture.log_bootstrap().log_acquire(1, "a", 1, None, granted_outcome("a", 1)).log_tick(1_002);
-    fixture
-        .log_acquire(1_002, "a", 2, None, granted_outcome("a", 2))
-        .finish_node_log(1)
-        .assert_violated(C4, &["token 2", "token 1"]);
-}
-
-#[test]
-fn grant_during_lock_delay_after_expiry_is_detected() {
-    let delayed = acquire_op_with("a", 1, 1, None, |acquire| acquire.lock_delay_ms = 500);
-    let log = |fixture: Fixture| {
-        let fixture =
-            fixture.log_bootstrap().log_entry(1, delayed, granted_outcome("a", 1)).log_tick(1_002).log_tick(1_503);
-        let second = granted_outcome("a", 2);
-        fixture.log_acquire(1_503, "a", 2, None, second).finish_node_log(1)
-    };
-    let delay = |acquire: &mut Acquire| acquire.lock_delay_ms = 500;
-    let fixture = log(Fixture::default()).with_custom_grant("a", 1, 0, 10, delay);
-    fixture.with_grant("a", 2, 1_300, 1_499).assert_violated(C4, &["token 2", "token 1 was valid until 1.500000 s"]);
 }

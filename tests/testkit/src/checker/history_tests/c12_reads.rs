@@ -1,34 +1,9 @@
-use super::super::fixture::{Fixture, granted_outcome};
+use super::super::fixture::Fixture;
 use crate::checker::Invariant::C12;
 use crate::history::Mode;
 
 const EXCLUSIVE: Mode = Mode::Exclusive;
 const SHARED: Mode = Mode::Shared;
-
-fn sample_log() -> Fixture {
-    let fixture = Fixture::default()
-        .log_bootstrap()
-        .log_acquire(10, "a", 1, None, granted_outcome("a", 1))
-        .log_release(20, "a", 1, true);
-    fixture.log_acquire(30, "a", 2, None, granted_outcome("a", 2)).finish_node_log(1)
-}
-
-#[test]
-fn fresh_reads_pass() {
-    let fixture = sample_log()
-        .with_grant("a", 1, 0, 12)
-        .with_read("a", 13, 15, 2, &[(1, EXCLUSIVE)])
-        .with_release("a", 1, 18, 22);
-    let fixture =
-        fixture.with_read("a", 19, 25, 3, &[]).with_grant("a", 2, 26, 32).with_read("a", 31, 40, 4, &[(2, EXCLUSIVE)]);
-    fixture.assert_holds_with_valid_log(C12);
-}
-
-#[test]
-fn read_older_than_completed_write_is_detected() {
-    let fixture = sample_log().with_grant("a", 1, 0, 12).with_release("a", 1, 18, 22).with_read("b", 30, 40, 2, &[]);
-    fixture.assert_violated(C12, &["C12", "default/b", "0.030000 s", "revision 2", "revision 3"]);
-}
 
 #[test]
 fn read_of_superseded_holder_is_detected() {
@@ -71,12 +46,6 @@ fn read_of_converted_holder_is_detected() {
 fn decreasing_read_revision_is_detected() {
     let fixture = Fixture::default().with_read("a", 0, 10, 50, &[]).with_read("a", 11, 20, 49, &[]);
     fixture.assert_violated(C12, &["revision 49", "revision 50"]);
-}
-
-#[test]
-fn read_of_grant_after_its_revision_is_detected() {
-    let fixture = sample_log().with_grant("a", 2, 26, 32).with_read("a", 27, 40, 3, &[(2, EXCLUSIVE)]);
-    fixture.assert_violated(C12, &["at revision 3 returned token 2, granted at revision 4"]);
 }
 
 #[test]

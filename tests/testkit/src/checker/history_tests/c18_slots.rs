@@ -1,17 +1,13 @@
-use std::sync::Arc;
-
-use leasehold_state_machine::{LeaseId, Mode, Outcome};
-
-use super::super::fixture::{Fixture, acquire_op_with, granted_outcome_with};
+use super::super::fixture::Fixture;
 use crate::checker::Invariant::C18;
-use crate::history::observed_mode;
+use crate::history::Mode;
 
 const PERMIT: Mode = Mode::Permits { permits: 1, limit: 2 };
 
 /// Adds a grant that completes at `token` × 100 ms.
 fn with_permit(fixture: Fixture, token: u64, slot: Option<u32>, min_hold_ms: u64) -> Fixture {
     let fixture = fixture.with_custom_grant("a", token, 0, token * 100, |acquire| {
-        acquire.mode = observed_mode(PERMIT);
+        acquire.mode = PERMIT;
         acquire.min_hold_ms = min_hold_ms;
     });
     fixture.replace_last_slot_and_min_hold(slot, min_hold_ms)
@@ -34,15 +30,4 @@ fn reuse_of_reserved_slot_is_detected() {
 #[test]
 fn slot_beyond_limit_is_detected() {
     with_permit(Fixture::default(), 1, Some(2), 0).assert_violated(C18, &["slot 2", "invalid"]);
-}
-
-#[test]
-fn slot_missing_from_response_is_detected() {
-    let acquire = acquire_op_with("a", 1, 1, None, |acquire| acquire.locks[0].mode = PERMIT);
-    let Outcome::Granted(mut granted) = granted_outcome_with("a", 1, PERMIT, LeaseId(1), 1_000) else { unreachable!() };
-    Arc::make_mut(&mut granted.grants)[0].slot = Some(0);
-    let log = Fixture::default().log_bootstrap().log_entry(10, acquire, Outcome::Granted(granted)).finish_node_log(1);
-    let granted = log.with_custom_grant("a", 1, 0, 100, |acquire| acquire.mode = observed_mode(PERMIT));
-    granted.clone().replace_last_slot_and_min_hold(Some(0), 0).assert_holds_with_valid_log(C18);
-    granted.replace_last_slot_and_min_hold(None, 0).assert_violated(C18, &["slot None", "Some(0) in the log"]);
 }

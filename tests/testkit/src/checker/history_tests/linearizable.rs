@@ -203,18 +203,3 @@ fn lease_lost_before_expiry_is_detected() {
     gone(1_000).assert_holds(Linearizable);
     gone(900).assert_violated(Linearizable, &["lease had ended", "leave the lock held by token 1"]);
 }
-
-#[test]
-fn undecided_search_is_reported_as_violation() {
-    // Many indistinguishable holders, followed by an impossible read.
-    let mut fixture = Fixture::default();
-    for token in 1..=40 {
-        fixture = fixture.with_custom_grant("a", token, 0, 10, |acquire| acquire.mode = SHARED);
-        let release = Call::Release(Release { token });
-        fixture = fixture.with_call("a", 20, None, release, Response::Unknown);
-    }
-    let odd: Vec<(u64, Mode)> = (1..=39).step_by(2).map(|token| (token, SHARED)).collect();
-    let even: Vec<(u64, Mode)> = (2..=40).step_by(2).map(|token| (token, SHARED)).collect();
-    let fixture = fixture.with_read("a", 50, 60, 0, &odd).with_read("a", 70, 80, 0, &even);
-    fixture.assert_violated(Linearizable, &["too hard to decide", "default/a"]);
-}

@@ -1,4 +1,4 @@
-//! Tests of the checks in `leasehold_checker`, both with and without node logs.
+//! Tests of the checks in `leasehold_checker`, on histories alone.
 
 mod c02_tokens;
 mod c03_denials;
