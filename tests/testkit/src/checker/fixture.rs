@@ -1,4 +1,4 @@
-//! Builds synthetic histories and logs for the checker's tests.
+//! Adds synthetic logs and faults to the fixture of histories.
 
 use leasehold_state_machine::{
     Attempt, BootstrapCluster, CancelAcquire, CloseLease, CloseLeaseOutcome, ClusterId, Command, FencingToken,
@@ -7,168 +7,45 @@ use leasehold_state_machine::{
     QueueOutcome, ReleaseOutcome, Renew, RenewLease, RenewOutcome, Wait,
 };
 
-use super::{CheckerInput, Invariant, check};
+use super::history_fixture::{HistoryFixture, NodeLogs, SESSION_ID};
+pub(super) use super::history_fixture::{default_acquire, request_id, with_denial};
+use super::{CheckerInput, Invariant, Report, check};
 use crate::clock::Moment;
 use crate::dump::{DumpEntry, DumpEntryKind, NodeLog};
-use crate::history::{self, Acquire, Call, FaultRecord, ObservedHolder, Record, RequestId, Response, logged_request};
+use crate::history::{FaultRecord, History, Record, Response, logged_request};
 
-/// Returns a request id of client 7.
-pub(super) fn request_id(counter: u64) -> RequestId {
-    RequestId { client: 7, counter }
-}
+/// Builds checker input one call and one log entry at a time.
+pub(super) type Fixture = HistoryFixture<SyntheticLogs>;
 
-/// Builds checker input one call and one log entry at a time. All times are in ms. A grant's token is also used as its
-/// request counter and its lease id.
 #[derive(Clone, Default)]
-pub(super) struct Fixture {
-    input: CheckerInput,
+pub(super) struct SyntheticLogs {
+    finished: Vec<NodeLog>,
+    /// The entries of the log that is being built.
     entries: Vec<DumpEntry>,
 }
 
-pub(super) fn lease_id_string(token: u64) -> String {
-    LeaseId(token.into()).to_string()
+impl NodeLogs for SyntheticLogs {
+    fn check(&self, history: &History) -> Report {
+        check(&CheckerInput { history: history.clone(), node_logs: self.finished.clone(), ..CheckerInput::default() })
+    }
 }
 
 pub(super) fn session_id() -> LeaseId {
-    LeaseId(1 << 64)
-}
-
-/// Returns a try-lock of one exclusive lock with its own 1,000 ms lease.
-pub(super) fn default_acquire(counter: u64) -> Acquire {
-    Acquire { request: Some(request_id(counter)), ..Acquire::default() }
+    SESSION_ID.parse().unwrap()
 }
 
 impl Fixture {
-    pub(super) fn with_call(
-        mut self,
-        lock: &str,
-        sent: u64,
-        completed: Option<u64>,
-        call: Call,
-        response: Response,
-    ) -> Self {
-        self.input.history.records.push(Record {
-            worker: 1,
-            lock: format!("default/{lock}").into(),
-            invoked_at: Moment::default().plus_ms(sent),
-            first_sent_at: None,
-            completed_at: completed.map(|completed| Moment::default().plus_ms(completed)),
-            call,
-            response,
-        });
-        self
-    }
-
-    /// Adds an immediate grant with a TTL of 1,000 ms.
-    pub(super) fn with_grant(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        self.with_custom_grant(lock, token, sent, completed, |_| {})
-    }
-
-    /// Like `with_grant`, but lets `customize` modify the acquire.
-    pub(super) fn with_custom_grant(
-        self,
-        lock: &str,
-        token: u64,
-        sent: u64,
-        completed: u64,
-        customize: impl FnOnce(&mut Acquire),
-    ) -> Self {
-        let mut acquire = default_acquire(token);
-        customize(&mut acquire);
-        let lease =
-            acquire.session.clone().unwrap_or_else(|| lease_id_string(acquire.replaces.unwrap_or(token)).into());
-        let response = Response::granted(token, lease, 1_000);
-        self.with_call(lock, sent, Some(completed), Call::Acquire(acquire), response)
-    }
-
-    pub(super) fn with_grant_after_wait(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        let acquire = Acquire { wait_ms: Some(30_000), ..default_acquire(token) };
-        let response = Response::granted(token, lease_id_string(token).into(), 0);
-        self.with_call(lock, sent, Some(completed), Call::Acquire(acquire), response)
-    }
-
-    pub(super) fn with_renewal(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        let renew = history::Renew { lease: lease_id_string(token).into(), token: Some(token), ttl_ms: 1_000 };
-        self.with_call(lock, sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
-    }
-
-    /// Adds a call that opens a session with a TTL of 1,000 ms.
-    pub(super) fn with_session_open(self, sent: u64, completed: u64) -> Self {
-        let open = history::OpenSession { session: session_id().to_string().into(), ttl_ms: 1_000 };
-        self.with_call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms: 1_000 })
-    }
-
-    /// Adds a retry of the session open that reports `left_ms` remaining.
-    pub(super) fn with_retried_session_open(self, sent: u64, completed: u64, left_ms: u64) -> Self {
-        let open = history::OpenSession { session: session_id().to_string().into(), ttl_ms: 1_000 };
-        self.with_call("", sent, Some(completed), Call::OpenSession(open), Response::Opened { left_ms })
-    }
-
-    pub(super) fn with_session_renewal(self, sent: u64, completed: u64) -> Self {
-        let renew = history::Renew { lease: session_id().to_string().into(), token: None, ttl_ms: 1_000 };
-        self.with_call("", sent, Some(completed), Call::Renew(renew), Response::Renewed { left_ms: 1_000 })
-    }
-
     /// Replaces the token of the last call, if that call was granted.
     pub(super) fn replace_last_token(mut self, other: u64) -> Self {
-        if let Some(Record { response: Response::Granted { token, .. }, .. }) = self.input.history.records.last_mut() {
+        if let Some(Record { response: Response::Granted { token, .. }, .. }) = self.history.records.last_mut() {
             *token = other;
         }
         self
     }
 
-    /// Sets the slot and the echoed minimum hold of the last call, if that call was granted.
-    pub(super) fn replace_last_slot_and_min_hold(mut self, new_slot: Option<u32>, echoed_ms: u64) -> Self {
-        if let Some(Record { response: Response::Granted { slot, min_hold_ms, .. }, .. }) =
-            self.input.history.records.last_mut()
-        {
-            (*slot, *min_hold_ms) = (new_slot, echoed_ms);
-        }
-        self
-    }
-
-    /// Replaces the request id of the last call.
-    pub(super) fn replace_last_request_id(mut self, counter: u64) -> Self {
-        if let Some(Record { call: Call::Acquire(acquire), .. }) = self.input.history.records.last_mut() {
-            acquire.request = Some(request_id(counter));
-        }
-        self
-    }
-
-    pub(super) fn with_release(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        self.with_call(lock, sent, Some(completed), Call::Release(history::Release { token }), Response::Released(true))
-    }
-
-    pub(super) fn with_force_release(self, lock: &str, token: u64, sent: u64, completed: u64) -> Self {
-        self.with_call(
-            lock,
-            sent,
-            Some(completed),
-            Call::ForceRelease(history::Release { token }),
-            Response::Released(true),
-        )
-    }
-
-    pub(super) fn with_assume_held(self, lock: &str, token: u64, at: u64) -> Self {
-        self.with_call(lock, at, Some(at), Call::AssumeHeld { token }, Response::Held)
-    }
-
-    pub(super) fn with_read(
-        self,
-        lock: &str,
-        sent: u64,
-        completed: u64,
-        revision: u64,
-        holders: &[(u64, history::Mode)],
-    ) -> Self {
-        let holders = holders.iter().map(|(token, mode)| ObservedHolder { token: *token, left_ms: 1, mode: *mode });
-        let response = Response::Read { revision, holders: holders.collect() };
-        self.with_call(lock, sent, Some(completed), Call::Get, response)
-    }
-
     pub(super) fn with_fault(mut self, begin: u64, end: u64) -> Self {
         let (begin, end) = (Moment::default().plus_ms(begin), Some(Moment::default().plus_ms(end)));
-        self.input.history.faults.push(FaultRecord { description: "kill -9".into(), node: Some(1), begin, end });
+        self.history.faults.push(FaultRecord { description: "kill -9".into(), node: Some(1), begin, end });
         self
     }
 
@@ -179,13 +56,13 @@ impl Fixture {
 
     /// Like `log_entry`, but with the principal that submitted the command.
     pub(super) fn log_entry_as(self, by: Option<Principal>, now: u64, operation: Operation, outcome: Outcome) -> Self {
-        let index = self.entries.len() as u64 + 1;
+        let index = self.logs.entries.len() as u64 + 1;
         let commands = vec![Command { principal: by.map(|by| by.to_text()), ..Command::new(operation) }];
         self.log_raw_entry(DumpEntry { commands, outcomes: vec![outcome], ..normal_entry(index, now) })
     }
 
     pub(super) fn log_raw_entry(mut self, entry: DumpEntry) -> Self {
-        self.entries.push(entry);
+        self.logs.entries.push(entry);
         self
     }
 
@@ -259,34 +136,9 @@ impl Fixture {
 
     /// Assigns the entries so far to `node`. Further entries start a new log.
     pub(super) fn finish_node_log(mut self, node: u64) -> Self {
-        let entries = std::mem::take(&mut self.entries).into_iter().map(Into::into).collect();
-        self.input.node_logs.push(NodeLog { node, entries, snapshot: None });
+        let entries = std::mem::take(&mut self.logs.entries).into_iter().map(Into::into).collect();
+        self.logs.finished.push(NodeLog { node, entries, snapshot: None });
         self
-    }
-
-    /// Runs the checker and returns the violations of one invariant.
-    pub(super) fn violations(&self, invariant: Invariant) -> Vec<String> {
-        let report = check(&self.input);
-        let violations = report.violations().iter().filter(|violation| violation.invariant == invariant);
-        violations.map(ToString::to_string).collect()
-    }
-
-    /// Returns when each of the calls that show the first violation of an invariant began.
-    pub(super) fn witness(&self, invariant: Invariant) -> Vec<u64> {
-        let report = check(&self.input);
-        let first = report.violations().iter().find(|violation| violation.invariant == invariant).unwrap();
-        first.calls.iter().map(|call| call.invoked_at.0 / 1_000_000).collect()
-    }
-
-    pub(super) fn records(&self) -> &[Record] {
-        &self.input.history.records
-    }
-
-    /// Asserts that the invariant was checked at least once and holds.
-    pub(super) fn assert_holds(&self, invariant: Invariant) {
-        let report = check(&self.input);
-        assert!(report.checked_count(invariant) > 0, "nothing was checked: {report}");
-        assert_eq!(self.violations(invariant), Vec::<String>::new());
     }
 
     /// Like `assert_holds`, but also asserts that the log matches the reference model, so that the test uses a log that
@@ -294,15 +146,6 @@ impl Fixture {
     pub(super) fn assert_holds_with_valid_log(&self, invariant: Invariant) {
         assert_eq!(self.violations(Invariant::C1), Vec::<String>::new());
         self.assert_holds(invariant);
-    }
-
-    /// Asserts that the invariant is violated and that the first message contains all `fragments`.
-    pub(super) fn assert_violated(&self, invariant: Invariant, fragments: &[&str]) {
-        let violations = self.violations(invariant);
-        let first = violations.first().unwrap_or_else(|| panic!("no violation of {invariant} found"));
-        for fragment in fragments {
-            assert!(first.contains(fragment), "`{fragment}` missing from: {first}");
-        }
     }
 }
 
@@ -374,9 +217,4 @@ pub(super) fn granted_outcome_with(lock: &str, token: u64, mode: Mode, lease: Le
 
 pub(super) fn queued_outcome(ahead: u32, deadline: u64) -> Outcome {
     Outcome::Queued(QueueOutcome { ahead, deadline: LogTime(deadline) })
-}
-
-/// Adds a denied try-lock of the lock `a`.
-pub(super) fn with_denial(fixture: Fixture, sent: u64, done: u64) -> Fixture {
-    fixture.with_call("a", sent, Some(done), Call::Acquire(default_acquire(900 + sent)), Response::Held)
 }

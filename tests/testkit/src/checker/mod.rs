@@ -24,6 +24,8 @@ mod facts;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
+mod history_fixture;
+#[cfg(test)]
 mod history_tests;
 #[cfg(test)]
 mod log_evidence_tests;

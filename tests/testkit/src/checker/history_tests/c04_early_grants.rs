@@ -1,4 +1,5 @@
-use super::super::fixture::{Fixture, default_acquire, session_id};
+use super::super::fixture::{Fixture, default_acquire};
+use super::super::history_fixture::SESSION_ID;
 use crate::checker::Invariant::C4;
 use crate::history::{Acquire, Call, Mode, Response};
 
@@ -7,7 +8,7 @@ fn set_shared(acquire: &mut Acquire) {
 }
 
 fn set_session(acquire: &mut Acquire) {
-    acquire.session = Some(session_id().to_string().into());
+    acquire.session = Some(SESSION_ID.into());
     acquire.ttl_ms = 0;
 }
 
