@@ -1,6 +1,4 @@
 //! The invariants of docs/correctness.md that a client history can show, each in its own file.
-//!
-//! Their tests are in tests/testkit/src/checker/history_tests, where they also run with node logs.
 
 mod c02_tokens;
 mod c03_denials;
@@ -15,6 +13,8 @@ mod intervals;
 pub mod linearizable;
 mod log_evidence;
 pub mod report;
+#[cfg(test)]
+mod tests;
 
 pub use facts::{Facts, LeaseHistory, TokenHistory};
 pub use held_lock::check as check_held_lock;

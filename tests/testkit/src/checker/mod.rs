@@ -24,9 +24,9 @@ mod facts;
 #[cfg(test)]
 mod fixture;
 #[cfg(test)]
+#[allow(dead_code, reason = "only the tests of `leasehold_checker` use all of it")]
+#[path = "../../../../crates/checker/src/checks/tests/history_fixture.rs"]
 mod history_fixture;
-#[cfg(test)]
-mod history_tests;
 #[cfg(test)]
 mod log_evidence_tests;
 mod outages;

@@ -8,6 +8,8 @@ mod history;
 mod leases;
 pub mod model;
 pub mod search;
+#[cfg(test)]
+mod search_oracle;
 
 use std::collections::BTreeMap;
 

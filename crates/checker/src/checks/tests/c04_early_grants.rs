@@ -1,6 +1,6 @@
-use super::super::fixture::{Fixture, default_acquire};
-use super::super::history_fixture::SESSION_ID;
-use crate::checker::Invariant::C4;
+use super::Fixture;
+use super::history_fixture::{SESSION_ID, default_acquire};
+use crate::checks::Invariant::C4;
 use crate::history::{Acquire, Call, Mode, Response};
 
 fn set_shared(acquire: &mut Acquire) {

@@ -1,12 +1,12 @@
 //! Compares the search with stateright's exhaustive search, which has no memoization. It is too slow for real
 //! histories, but is trusted to be correct.
 
-use leasehold_checker::checks::linearizable::model::{LockModel, Operation};
-use leasehold_checker::checks::linearizable::search::{SearchResult, TimedOperation, search};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
+use super::model::{LockModel, Operation};
+use super::search::{SearchResult, TimedOperation, search};
 use crate::clock::Moment;
 use crate::history::Mode;
 

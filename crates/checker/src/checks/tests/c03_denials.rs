@@ -1,5 +1,6 @@
-use super::super::fixture::{Fixture, default_acquire, request_id, with_denial};
-use crate::checker::Invariant::C3;
+use super::Fixture;
+use super::history_fixture::{default_acquire, request_id, with_denial};
+use crate::checks::Invariant::C3;
 use crate::history::{Acquire, Call, Response};
 
 fn released_lock_fixture() -> Fixture {

@@ -1,5 +1,6 @@
-use super::super::fixture::{Fixture, default_acquire};
-use crate::checker::Invariant::{C3, C17, Linearizable};
+use super::Fixture;
+use super::history_fixture::default_acquire;
+use crate::checks::Invariant::{C3, C17, Linearizable};
 use crate::history::{Call, Response};
 
 fn grant_with_echo(echoed_ms: u64) -> Fixture {

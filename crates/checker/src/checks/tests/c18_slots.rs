@@ -1,5 +1,5 @@
-use super::super::fixture::Fixture;
-use crate::checker::Invariant::C18;
+use super::Fixture;
+use crate::checks::Invariant::C18;
 use crate::history::Mode;
 
 const PERMIT: Mode = Mode::Permits { permits: 1, limit: 2 };

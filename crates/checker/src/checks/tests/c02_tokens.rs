@@ -1,5 +1,5 @@
-use super::super::fixture::Fixture;
-use crate::checker::Invariant::C2;
+use super::Fixture;
+use crate::checks::Invariant::C2;
 
 #[test]
 fn token_issued_twice_is_detected() {

@@ -1,5 +1,5 @@
-use super::super::fixture::Fixture;
-use crate::checker::Invariant::C3;
+use super::Fixture;
+use crate::checks::Invariant::C3;
 
 #[test]
 fn overlapping_and_ordered_grants_pass() {

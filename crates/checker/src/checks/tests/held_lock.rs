@@ -1,6 +1,5 @@
-use leasehold_checker::checks::{Facts, Invariant::HeldLock, Report, check_held_lock};
-
-use super::super::fixture::Fixture;
+use super::Fixture;
+use crate::checks::{Facts, Invariant::HeldLock, Report, check_held_lock};
 use crate::clock::Moment;
 use crate::history::Mode;
 

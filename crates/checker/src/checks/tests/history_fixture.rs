@@ -1,4 +1,7 @@
 //! Builds synthetic histories, and asserts what the checks report about them.
+//!
+//! The test kit compiles this file too, and adds logs in tests/testkit/src/checker/fixture.rs. Import only from paths
+//! that exist in both crates.
 
 use super::{Invariant, Report};
 use crate::clock::Moment;

@@ -1,5 +1,5 @@
-use super::super::fixture::Fixture;
-use crate::checker::Invariant::C12;
+use super::Fixture;
+use crate::checks::Invariant::C12;
 use crate::history::Mode;
 
 const EXCLUSIVE: Mode = Mode::Exclusive;

@@ -1,7 +1,8 @@
 //! A violation comes with the calls that show it, and without the others. Calls are identified by their start.
 
-use super::super::fixture::{Fixture, default_acquire};
-use crate::checker::Invariant::{C2, C3, C4, C12, Linearizable};
+use super::Fixture;
+use super::history_fixture::default_acquire;
+use crate::checks::Invariant::{C2, C3, C4, C12, Linearizable};
 use crate::history::{Call, Mode, Response};
 
 /// Returns a history in which tokens 1 to 5 are granted and released, from 10 ms to 53 ms.

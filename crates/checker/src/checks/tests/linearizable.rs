@@ -1,8 +1,8 @@
 //! Pairs of linearizable and deliberately non-linearizable histories of one lock.
 
-use super::super::fixture::{Fixture, default_acquire, request_id};
-use super::super::history_fixture::lease_id_string;
-use crate::checker::Invariant::Linearizable;
+use super::Fixture;
+use super::history_fixture::{default_acquire, lease_id_string, request_id};
+use crate::checks::Invariant::Linearizable;
 use crate::history::{Acquire, Call, Mode, Release, Renew, Response};
 
 const EXCLUSIVE: Mode = Mode::Exclusive;
