@@ -10,7 +10,7 @@ mod c18_slots;
 mod facts;
 mod held_lock;
 mod intervals;
-pub mod linearizable;
+mod linearizable;
 mod log_evidence;
 pub mod report;
 #[cfg(test)]

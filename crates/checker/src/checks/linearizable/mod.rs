@@ -6,8 +6,8 @@
 
 mod history;
 mod leases;
-pub mod model;
-pub mod search;
+mod model;
+mod search;
 #[cfg(test)]
 mod search_oracle;
 

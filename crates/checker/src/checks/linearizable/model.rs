@@ -4,12 +4,12 @@ use crate::checks::describe_holders;
 use crate::history::{Mode, are_compatible};
 
 /// The index of a token among the observed tokens of its lock, in ascending order.
-pub type TokenIndex = u32;
+pub(super) type TokenIndex = u32;
 /// A small integer that identifies a lease or session within one lock's history.
-pub type LeaseKey = u32;
+pub(super) type LeaseKey = u32;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Operation {
+pub(super) enum Operation {
     /// The lock was granted. A conversion replaces an earlier grant.
     Grant {
         token: TokenIndex,
@@ -109,7 +109,7 @@ pub(super) struct Holder {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
-pub struct LockModel {
+pub(super) struct LockModel {
     /// Sorted by token.
     holders: Vec<Holder>,
     /// The token of the next grant. Tokens are granted in order.
@@ -119,7 +119,7 @@ pub struct LockModel {
 impl LockModel {
     /// Returns the state after `operation`, or `None` if the operation is not possible in this state.
     #[must_use]
-    pub fn apply(&self, operation: &Operation) -> Option<Self> {
+    pub(super) fn apply(&self, operation: &Operation) -> Option<Self> {
         match operation {
             Operation::Grant { token, mode, lease, replaces } => {
                 if *token != self.next_token || replaces.is_some_and(|replaced| !self.is_held_by(replaced)) {

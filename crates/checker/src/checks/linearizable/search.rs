@@ -21,15 +21,15 @@ use crate::clock::Moment;
 
 /// An operation and the interval in which it may have taken effect.
 #[derive(Debug, Clone)]
-pub struct TimedOperation {
-    pub operation: Operation,
-    pub begin: Moment,
+pub(super) struct TimedOperation {
+    pub(super) operation: Operation,
+    pub(super) begin: Moment,
     /// `None` if the operation may take effect at any time from `begin` on, or never.
-    pub end: Option<Moment>,
+    pub(super) end: Option<Moment>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SearchResult {
+pub(super) enum SearchResult {
     Linearizable,
     /// No linearization exists. `stuck_operation` is the input index of the operation at which the furthest attempt
     /// failed, and `holders` are the tokens that held the lock at that point.
@@ -88,7 +88,7 @@ enum SearchPass {
 
 /// Searches for a linearization of the operations, visiting at most `states_max` states.
 #[must_use]
-pub fn search(intervals: &[TimedOperation], states_max: usize) -> SearchResult {
+pub(super) fn search(intervals: &[TimedOperation], states_max: usize) -> SearchResult {
     let mut search = Search::new(intervals);
     let mut furthest = (usize::MAX, 0, Vec::new());
     search.linearize_observations();
