@@ -10,13 +10,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::facts::{Facts, TokenHistory};
+use super::super::facts::Facts;
 use super::super::intervals::BusyIntervals;
+use super::blockers::unobserved_blockers;
+use super::grants::{ReportedGrant, reported_grants, superseded_times};
 use super::leases::LeaseIndex;
 use super::model::{LeaseKey, Operation, TokenIndex};
 use super::search::TimedOperation;
 use crate::clock::Moment;
-use crate::history::{Acquire, Call, Mode, Record, Response, are_compatible};
+use crate::history::{Acquire, Call, Record, Response};
 
 /// The operations on one lock.
 #[derive(Debug, Default)]
@@ -28,19 +30,7 @@ pub(super) struct LockHistory {
     pub(super) skipped_denials: usize,
 }
 
-/// A grant that appeared in the response to an acquire or a read.
-struct ReportedGrant<'a> {
-    token: u64,
-    mode: Mode,
-    lease: Option<&'a str>,
-    replaced_token: Option<u64>,
-    earliest_grant_time: Moment,
-    /// Upper bound on the time of the grant.
-    latest_grant_time: Moment,
-    token_history: Option<&'a TokenHistory<'a>>,
-}
-
-const END_OF_TIME: Moment = Moment(u64::MAX);
+pub(super) const END_OF_TIME: Moment = Moment(u64::MAX);
 
 pub(super) fn build_lock_history<'a>(
     facts: &'a Facts<'a>,
@@ -65,57 +55,6 @@ pub(super) fn build_lock_history<'a>(
         builder.add_observation(record, &blockers);
     }
     builder.history
-}
-
-/// Returns all grants of the lock that any client observed, in token order.
-fn reported_grants<'a>(facts: &'a Facts<'a>, records: &[&'a Record]) -> Vec<ReportedGrant<'a>> {
-    let mut known: BTreeMap<u64, ReportedGrant<'a>> = BTreeMap::new();
-    for record in records {
-        let Some(((acquire, token, lease), latest_grant_time)) = record.as_grant().zip(record.completed_at) else {
-            continue;
-        };
-        let grant = known.entry(token).or_insert(ReportedGrant {
-            token,
-            mode: acquire.mode,
-            lease: Some(lease),
-            replaced_token: acquire.replaces,
-            earliest_grant_time: record.invoked_at,
-            latest_grant_time,
-            token_history: facts.tokens.get(&token),
-        });
-        (grant.earliest_grant_time, grant.latest_grant_time) =
-            (grant.earliest_grant_time.min(record.invoked_at), grant.latest_grant_time.min(latest_grant_time));
-    }
-    for record in records {
-        let Response::Read { holders, .. } = &record.response else { continue };
-        let Some(completed_at) = record.completed_at else { continue };
-        for holder in holders {
-            let grant = known.entry(holder.token).or_insert(ReportedGrant {
-                token: holder.token,
-                mode: holder.mode,
-                lease: None,
-                replaced_token: None,
-                earliest_grant_time: Moment::default(),
-                latest_grant_time: completed_at,
-                token_history: facts.tokens.get(&holder.token),
-            });
-            grant.latest_grant_time = grant.latest_grant_time.min(completed_at);
-        }
-    }
-    known.into_values().collect()
-}
-
-/// Returns, for each grant, the time by which it had ended because a later conflicting grant had completed.
-fn superseded_times(known: &[ReportedGrant<'_>]) -> Vec<Option<Moment>> {
-    let mut earliest: BTreeMap<Mode, Moment> = BTreeMap::new();
-    let mut superseded_at = vec![None; known.len()];
-    for (grant, superseded_at) in known.iter().zip(&mut superseded_at).rev() {
-        let others = earliest.iter().filter(|(mode, _)| !are_compatible(**mode, grant.mode));
-        *superseded_at = others.map(|(_, granted)| *granted).min();
-        let own = earliest.entry(grant.mode).or_insert(grant.latest_grant_time);
-        *own = grant.latest_grant_time.min(*own);
-    }
-    superseded_at
 }
 
 struct LockHistoryBuilder<'a, 'b> {
@@ -239,42 +178,4 @@ impl<'a> LockHistoryBuilder<'a, '_> {
 
 fn is_single_try_lock(acquire: &Acquire) -> bool {
     acquire.wait_ms.is_none() && acquire.lock_count == 1 && acquire.replaces.is_none()
-}
-
-/// Returns the intervals during which something outside the model may have blocked the lock: a waiter, a grant whose
-/// response was lost or not recorded, a lock delay or a reservation.
-fn unobserved_blockers(facts: &Facts<'_>, leases: &LeaseIndex<'_>, records: &[&Record]) -> BusyIntervals {
-    let lock = records.first().map(|record| &*record.lock);
-    let unrecorded = facts.unrecorded_grants.iter().filter(|grant| Some(&*grant.lock) == lock);
-    let mut blockers: Vec<_> = unrecorded.map(|grant| (grant.from, grant.until)).collect();
-    for record in records {
-        let Call::Acquire(acquire) = &record.call else { continue };
-        let until = match &record.response {
-            // The request may have blocked others while it was waiting. With a lock delay or a minimum hold, it may
-            // also block them after its grant has ended.
-            Response::Granted { .. } if acquire.may_block_after_end() => END_OF_TIME,
-            Response::Granted { .. } if acquire.wait_ms.is_some() => record.completed_at.unwrap_or(END_OF_TIME),
-            Response::Granted { .. } => continue,
-            Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => continue,
-            Response::Held | Response::Deadlock | Response::WaitEnded | Response::Failed { .. } => {
-                record.completed_at.unwrap_or(END_OF_TIME)
-            }
-            // The lease may have expired and started a lock delay or a reservation.
-            _ if acquire.may_block_after_end() => END_OF_TIME,
-            Response::Ended { .. } => record.completed_at.unwrap_or(END_OF_TIME),
-            _ => acquire.request.and_then(|request| leases.canceled_at(request)).unwrap_or(END_OF_TIME),
-        };
-        blockers.push((record.invoked_at, until));
-    }
-    // A conversion inherits the lock delay of the grant it replaced. If that grant is unknown or itself a
-    // conversion, assume that it has one.
-    let delayed = |record: &&&Record| {
-        let replaced = record.as_grant().and_then(|(acquire, ..)| acquire.replaces);
-        replaced.is_some_and(|replaced| {
-            let before = facts.tokens.get(&replaced).and_then(|history| history.first_acquire()?.as_grant());
-            before.is_none_or(|(before, ..)| before.lock_delay_ms > 0 || before.replaces.is_some())
-        })
-    };
-    blockers.extend(records.iter().filter(delayed).map(|record| (record.invoked_at, END_OF_TIME)));
-    BusyIntervals::new(blockers)
 }

@@ -4,6 +4,8 @@
 //! The check does not use the logs. [`model`] specifies the lock, [`history`] turns calls and expiries into operations,
 //! and [`search`] implements a standard search algorithm.
 
+mod blockers;
+mod grants;
 mod history;
 mod leases;
 mod model;
