@@ -5,6 +5,7 @@
 //! and [`search`] implements a standard search algorithm.
 
 mod blockers;
+mod ending;
 mod grants;
 mod history;
 mod leases;
