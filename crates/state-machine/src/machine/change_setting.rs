@@ -1,7 +1,6 @@
 //! Changes and reads replicated settings (RULES.md, M112).
 
 use std::mem::discriminant;
-use std::ops::Bound;
 
 use super::state::StateMachine;
 use crate::tables::keys::LockKey;
@@ -113,7 +112,7 @@ impl StateMachine {
     fn check_no_lock_delay(&self, database: u32, namespace: &str) -> Result<(), Rejection> {
         // Without leases, only a lock delay keeps a lock in use. This avoids a scan of all lock delays.
         let prefix = LockKey::new(namespace, "");
-        let is_in_use = self.tables.locks().range(Bound::Included(&prefix), &prefix).next().is_some();
+        let is_in_use = !self.tables.locks().first_keys(&prefix, 1).is_empty();
         if is_in_use && self.tables.lease_count_in(namespace) == 0 {
             let problem = format!("{database} is mapped to {namespace:?}, which has a lock delay: retry after it ends");
             return Err(invalid_field("database", problem));

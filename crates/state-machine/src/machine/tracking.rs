@@ -1,7 +1,5 @@
 //! Starts and stops tracking locks, and reads the tracked ones (RULES.md, M113 and M115).
 
-use std::ops::Bound;
-
 use super::lock_search::LockName;
 use super::state::StateMachine;
 use crate::codec::GrantRecords;
@@ -40,8 +38,8 @@ impl StateMachine {
         }
         self.tables.index_tracked_prefixes();
         let mut locks: Vec<LockKey> = if pattern.prefix().is_some() {
-            let in_use = self.tables.locks().range(Bound::Included(&key), &key);
-            in_use.take(self.bounds.tracked_per_prefix_max).map(|(lock, _)| lock.clone()).collect()
+            let in_use = self.tables.locks().first_keys(&key, self.bounds.tracked_per_prefix_max);
+            in_use.into_iter().cloned().collect()
         } else {
             vec![key]
         };

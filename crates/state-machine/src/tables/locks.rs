@@ -6,7 +6,6 @@
 pub(crate) mod search;
 
 use std::collections::BTreeSet;
-use std::ops::Bound;
 
 use super::keys::LockKey;
 use super::queue::Lock;
@@ -115,44 +114,17 @@ impl LockTable {
             }
         }
     }
-
-    /// Iterates in order over the locks whose names start with `prefix`. `from` must not sort before the prefix.
-    pub(crate) fn range<'a>(
-        &'a self,
-        from: Bound<&'a LockKey>,
-        prefix: &'a LockKey,
-    ) -> impl Iterator<Item = (&'a LockKey, &'a Lock)> {
-        let has_prefix = move |name: &LockKey| name.as_str().starts_with(prefix.as_str());
-        let after = move |name: &LockKey| match from {
-            Bound::Included(first) => name >= first,
-            Bound::Excluded(last) => name > last,
-            Bound::Unbounded => true,
-        };
-        let is_sorted = |name: &LockKey| self.by_name.get(name).map(|entry| entry.in_sorted_names);
-        let mut added: Vec<_> = self.added_names.iter().filter(|name| has_prefix(name) && after(name)).collect();
-        added.sort_unstable();
-        added.dedup();
-        let mut added = added.into_iter().filter(move |name| is_sorted(name) == Some(false)).peekable();
-        let ordered = self.sorted_names.range::<LockKey, _>((from, Bound::Unbounded));
-        let ordered = ordered.take_while(move |name| has_prefix(name));
-        let mut ordered = ordered.filter(move |name| is_sorted(name) == Some(true)).peekable();
-        std::iter::from_fn(move || match (added.peek(), ordered.peek()) {
-            (Some(one), Some(other)) if *one < *other => added.next(),
-            (Some(_), None) => added.next(),
-            _ => ordered.next(),
-        })
-        .filter_map(|name| self.get(name).map(|lock| (name, lock)))
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use super::search::KeyFilter;
     use super::*;
 
     /// Adds and removes locks at random. Listings must be complete and ordered regardless of which names have been
     /// sorted.
     #[test]
-    fn range_returns_all_locks_in_order() {
+    fn searches_return_all_locks_in_order() {
         let mut locks = LockTable::default();
         let mut expected_names = BTreeSet::new();
         let mut number = 7_u64;
@@ -168,13 +140,14 @@ mod tests {
             }
             if step % 499 == 0 {
                 let prefix = LockKey::new("n", if step % 2 == 0 { "" } else { "3" });
-                let from =
-                    if step % 3 == 0 && name >= prefix { Bound::Excluded(&name) } else { Bound::Included(&prefix) };
-                let listed: Vec<_> = locks.range(from, &prefix).map(|(name, _)| name.clone()).collect();
-                let expected = expected_names
-                    .range::<LockKey, _>((from, Bound::Unbounded))
-                    .filter(|name| name.as_str().starts_with(prefix.as_str()));
-                assert!(listed.iter().eq(expected), "step {step}");
+                let expected: Vec<_> = expected_names.iter().filter(|name| name.starts_with(&prefix)).collect();
+                for max in [0, 1, 10, 100, usize::MAX] {
+                    let first = &expected[..max.min(expected.len())];
+                    assert_eq!(locks.first_keys(&prefix, max), first, "step {step}, max {max}");
+                }
+                let filter = KeyFilter { key_prefixes: &[prefix.as_str().to_owned()], name_prefix: "" };
+                let following: Vec<_> = expected.into_iter().filter(|other| **other > name).collect();
+                assert_eq!(locks.search(filter, Some(&name), usize::MAX).keys, following, "step {step}");
             }
         }
         assert!(locks.sorted_names.len() > 100 && locks.added_names.len() <= UNSORTED_NAMES_MAX + 1);

@@ -45,6 +45,31 @@ impl LockTable {
         found
     }
 
+    /// Returns the first `max` keys that start with `prefix`, in order.
+    ///
+    /// Where a search stops depends on which names this node has sorted, and so differs between nodes. This result does
+    /// not, so `apply` may use it.
+    pub(crate) fn first_keys(&self, prefix: &LockKey, max: usize) -> Vec<&LockKey> {
+        let key_prefixes = [prefix.as_str().to_owned()];
+        let filter = KeyFilter { key_prefixes: &key_prefixes, name_prefix: "" };
+        let mut keys = Vec::new();
+        let mut after = None;
+        let mut step = max;
+        while keys.len() < max {
+            let found = self.search(filter, after, step);
+            keys.extend(found.keys);
+            after = found.resume_after;
+            if after.is_none() {
+                break;
+            }
+            // Thousands of names of removed locks can come first. Each search scans all unsorted names, so doubling the
+            // step keeps the work from becoming quadratic.
+            step = step.saturating_mul(2);
+        }
+        keys.truncate(max);
+        keys
+    }
+
     /// Seeks past the names that cannot match, so that a namespace costs at most two skipped keys, whatever its size.
     fn search_sorted_names(&self, filter: KeyFilter<'_>, after: Option<&LockKey>, max: usize) -> FoundKeys<'_> {
         let mut found = FoundKeys::default();
