@@ -16,7 +16,8 @@ mod writes;
 use bytes::Bytes;
 
 use crate::{
-    CommandRejection, Entry, Environment, Reply, effect::CommandResult, operation::Operation, text::to_printable,
+    CommandRejection, Entry, Environment, OWN_CONNECTION_HINT, Reply, effect::CommandResult, operation::Operation,
+    text::to_printable,
 };
 
 /// The placeholder value of a key whose lock is in its lock delay. No client has this owner.
@@ -184,6 +185,16 @@ impl KeySlot<'_> {
     fn rejection(&self, kind: &'static str, text: &str) -> CommandRejection {
         let key = format!("'{}'", to_printable(self.key));
         CommandRejection::new(kind, format!("the lock {key} {text}")).quoting(&key)
+    }
+
+    /// Returns the rejection of a change that would leave this held lock without a TTL.
+    fn ttl_removal_rejection(&self) -> CommandRejection {
+        let mut problem = "is held: its TTL can be set, but not removed".to_owned();
+        // A `SET` without a TTL is typical of a cache.
+        if self.needs_ttl {
+            problem = format!("{problem}. {OWN_CONNECTION_HINT}");
+        }
+        self.rejection("removes_ttl", &problem)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Combines all pending changes into one effect, or rejects them.
 
 use super::{Change, KeyRole, KeySlot, Keyspace};
-use crate::{Effect, Evaluation, OWN_CONNECTION_HINT, Reply, effect::CommandResult};
+use crate::{Effect, Evaluation, Reply, effect::CommandResult};
 
 const MIXED_EFFECTS_MESSAGE: &str = "is used in a different operation than the preceding locks: a script or transaction cannot mix \
      acquiring, extending and releasing locks";
@@ -42,8 +42,7 @@ impl Keyspace<'_> {
 /// Only the final TTL counts, because redislock obtains a held lock again with `MSET` and then `PEXPIRE`.
 fn check_ttl_is_kept(slot: &KeySlot<'_>) -> CommandResult<()> {
     if slot.needs_ttl && matches!(slot.change, Change::Extended { ttl_ms: None, .. }) {
-        let problem = format!("is held: its TTL can be set, but not removed. {OWN_CONNECTION_HINT}");
-        return Err(slot.rejection("removes_ttl", &problem));
+        return Err(slot.ttl_removal_rejection());
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ impl KeySlot<'_> {
                 return Err(self.rejection("changes_owner", "has a hold count: pass its owner as an argument"));
             }
             Change::Extended { ttl_ms: None, .. } => {
-                return Err(self.rejection("removes_ttl", "is held: its TTL can be set, but not removed"));
+                return Err(self.ttl_removal_rejection());
             }
             Change::Extended { ttl_ms, .. } => CountChange::Keep { hold_count, ttl_ms: *ttl_ms },
             Change::Unchanged => CountChange::Keep { hold_count, ttl_ms: None },

@@ -6,7 +6,7 @@ mod limits;
 use bytes::Bytes;
 
 use super::{Script, sha1};
-use crate::{CommandRejection, Effect, Entry, Evaluation, HeldKey, Reply};
+use crate::{CommandRejection, Effect, Entry, Evaluation, HeldKey, OWN_CONNECTION_HINT, Reply};
 
 fn held_entry(owner: &'static str) -> Entry {
     Entry::Held(HeldKey { owner: Bytes::from_static(owner.as_bytes()), remaining_ms: 9000, hold_count: None })
@@ -192,6 +192,17 @@ fn held_lock_can_be_set_without_ttl_only_if_the_script_restores_one() {
     assert_eq!(expect_rejection(&obtain, &["me"], &[held_entry("you")]).kind, "changes_owner");
     for body in [set.to_owned(), format!("redis.call('PEXPIRE', KEYS[1], 700) {set}")] {
         assert_eq!(expect_rejection(&body, &["me"], &[held_entry("me")]).kind, "removes_ttl", "{body}");
+    }
+}
+
+#[test]
+fn reentrant_lock_cannot_lose_its_ttl() {
+    let held = [Entry::Held(HeldKey { owner: Bytes::from_static(b"me"), remaining_ms: 9000, hold_count: Some(1) })];
+    for (command, has_hint) in [("'persist', KEYS[1]", false), ("'set', KEYS[1], ARGV[1]", true)] {
+        let body = format!("redis.call('hincrby', KEYS[1], ARGV[1], 1) return redis.call({command})");
+        let rejection = expect_rejection(&body, &["me"], &held);
+        assert_eq!(rejection.kind, "removes_ttl", "{body}");
+        assert_eq!(rejection.message.contains(OWN_CONNECTION_HINT), has_hint, "{rejection}");
     }
 }
 
