@@ -73,30 +73,40 @@ impl TestRun {
 
     /// Like `start`, but with custom cluster options.
     pub async fn start_with(program: &str, test: &str, options: ClusterOptions) -> Result<Self> {
+        Self::start_with_workload(program, test, options, |_| {}).await
+    }
+
+    /// Like `start_with`, but lets `customize` modify the options of the workload.
+    pub async fn start_with_workload(
+        program: &str,
+        test: &str,
+        options: ClusterOptions,
+        customize: impl FnOnce(&mut WorkloadOptions),
+    ) -> Result<Self> {
         let permit = acquire_cluster_permit().await;
-        Self::start_inner(program, test, options, Some(permit)).await
+        Self::start_inner(program, test, options, customize, Some(permit)).await
     }
 
     /// Like `start_with`, but does not acquire a cluster permit, and keeps clients connected to every node. The caller
     /// must limit the number of concurrent runs.
     pub async fn start_without_permit(program: &str, test: &str, options: ClusterOptions) -> Result<Self> {
-        Self::start_inner(program, test, options, None).await
+        let pin_clients = |workload: &mut WorkloadOptions| workload.pinned_client_per_endpoint = true;
+        Self::start_inner(program, test, options, pin_clients, None).await
     }
 
     async fn start_inner(
         program: &str,
         test: &str,
         options: ClusterOptions,
+        customize: impl FnOnce(&mut WorkloadOptions),
         permit: Option<SemaphorePermit<'static>>,
     ) -> Result<Self> {
         let seed = test_seed(test);
         let mut cluster = Cluster::start(options).await?;
         cluster.enable_archive();
         let recorder = Recorder::new();
-        // The pages of 0.7.0 are no snapshots, so its nodes would fail C12.
-        let lists_locks = std::env::var_os("LEASEHOLD_OLD_BIN").is_none();
-        let clients =
-            WorkloadOptions { pinned_client_per_endpoint: permit.is_none(), lists_locks, ..WorkloadOptions::new(seed) };
+        let mut clients = WorkloadOptions::new(seed);
+        customize(&mut clients);
         let workload = Workload::start(&cluster.endpoints(), &clients, &recorder).await?;
         let run = Self { cluster, workload, recorder, name: format!("{program}-{test}"), seed, _permit: permit };
         run.wait_for_progress().await?;

@@ -9,6 +9,7 @@ use leasehold_state_machine::LEVEL_MAX;
 use leasehold_system_tests::TestRun;
 use leasehold_testkit::checker::Invariant::{C1, C2, C3, C4, C6, C7, C8, C9, C11, C12};
 use leasehold_testkit::cluster::{ClusterOptions, leasehold_binary};
+use leasehold_testkit::workload::WorkloadOptions;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn invariants_hold_during_rolling_upgrade() -> Result<()> {
@@ -16,7 +17,10 @@ async fn invariants_hold_during_rolling_upgrade() -> Result<()> {
     let is_release = binary.is_some();
     let extra_args = if is_release { Vec::new() } else { vec![format!("--level-max={}", LEVEL_MAX - 1)] };
     let options = ClusterOptions { binary, extra_args, ..ClusterOptions::default() };
-    let mut run = TestRun::start_with("upgrade", "invariants_hold_during_rolling_upgrade", options).await?;
+    // The pages of 0.7.0 are not snapshots, so its nodes would fail C12.
+    let customize = |workload: &mut WorkloadOptions| workload.lists_locks = !is_release;
+    let name = "invariants_hold_during_rolling_upgrade";
+    let mut run = TestRun::start_with_workload("upgrade", name, options, customize).await?;
     let operator = ClientOptions::new(run.cluster.endpoints());
     let client = Client::connect(operator.clone()).await?;
     let request = client.lock("held-throughout").own_lease().ttl(std::time::Duration::from_secs(3_600));
