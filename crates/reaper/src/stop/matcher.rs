@@ -15,8 +15,8 @@ const WITNESS_WAIT: Duration = Duration::from_millis(250);
 /// meant for the witness alone, as with `pkill cat`, and must not suppress a later request.
 const REQUEST_WAIT: Duration = Duration::from_secs(1);
 /// Equal requests that are closer together than this count as one. `timeout` signals its child and then its own process
-/// group, and the kernel merges the two for a command that runs without a lock. A second Ctrl-C, which tells many
-/// programs to skip their cleanup, comes later than this.
+/// group, and the kernel merges the two for a command that runs without a lock. A second Ctrl-C, which makes many
+/// programs skip their cleanup, comes later than this.
 const MERGE_WINDOW: Duration = Duration::from_millis(20);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
