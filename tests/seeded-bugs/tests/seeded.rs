@@ -59,7 +59,7 @@ fn every_checked_sim_fault_reveals_a_seeded_bug() {
     let patches = load_patches().unwrap();
     let covered: BTreeSet<SimFault> =
         patches.iter().flat_map(|patch| &patch.reproducers).map(|reproducer| reproducer.fault).collect();
-    // A disk pause tests when leadership changes, which a test in `sim.rs` verifies rather than the checker.
+    // A disk pause tests when leadership changes, which `sim/failover.rs` verifies rather than the checker.
     let checked = SimFault::ALL.into_iter().filter(|fault| *fault != SimFault::DiskPause);
     let missing: Vec<SimFault> = checked.filter(|fault| !covered.contains(fault)).collect();
     assert!(missing.is_empty(), "no seeded bug covers {missing:?}");
