@@ -87,7 +87,12 @@ impl Drop for Host {
 pub(crate) async fn wait_for_first_to_print(hosts: &[Host], text: &str) -> Result<usize> {
     let check = || async { hosts.iter().position(|host| host.output().contains(text)) };
     let outcome = eventually(CLUSTER_TIMEOUT, &format!("a host prints {text:?}"), check).await;
-    outcome.with_context(|| hosts.iter().map(|host| format!("{}: {}\n", host.name, host.output())).collect::<String>())
+    outcome.with_context(|| describe_output(hosts))
+}
+
+/// Returns the name and the output of each host, for an error message.
+pub(crate) fn describe_output(hosts: &[Host]) -> String {
+    hosts.iter().map(|host| format!("{}: {}\n", host.name, host.output())).collect()
 }
 
 /// Waits until the lock has exactly `count` waiters.

@@ -12,7 +12,7 @@ use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 use leasehold_testkit::third_party::tools::{self, Launcher};
 use rustix::process::{Pid, Signal, kill_process};
 
-use super::host::{Host, wait_for_first_to_print, wait_for_waiters};
+use super::host::{Host, describe_output, wait_for_first_to_print, wait_for_waiters};
 use super::page::{LEADER_HEADING, Recipe};
 
 const LOCK_NAME: &str = "report";
@@ -37,7 +37,18 @@ async fn wait_for_leader_write(dev: &DevNode, storage: &impl FencedStorage, befo
     let check = || async {
         storage.last_token().filter(|token| *token > before && dev.holder_token(LOCK_NAME) == Some(*token))
     };
-    eventually(CLUSTER_TIMEOUT, "a leader writes", check).await
+    let condition = format!("a leader writes with a token above {before}");
+    let outcome = eventually(CLUSTER_TIMEOUT, &condition, check).await;
+    outcome.with_context(|| format!("the storage's last token is {:?}", storage.last_token()))
+}
+
+/// Returns the state of the lock and the output of the replicas, for an error message.
+fn describe_election(dev: &DevNode, replicas: &[Host]) -> String {
+    let lock = match dev.get_lock(LOCK_NAME) {
+        Ok(lock) => format!("the lock is {lock}"),
+        Err(error) => format!("cannot read the lock: {error:#}"),
+    };
+    format!("{lock}\n{}", describe_output(replicas))
 }
 
 /// Returns the replica that leads with `token`.
@@ -173,9 +184,13 @@ async fn python_recipe_elects_one_leader_and_rejects_stale_writes() -> Result<()
     }
     database.execute(&(table + include_str!("../../../../../deploy/fence/sqlite.sql")))?;
     let Some(replicas) = start_replicas(&dev, dir.path(), make_command).await? else { return Ok(()) };
-    let last = exercise_failover(&dev, &replicas, &database).await?;
-    find_leader(&replicas, last).await?.signal(Signal::KILL)?;
-    wait_for_leader_write(&dev, &database, last).await.map(drop)
+    let failovers = async {
+        let last = exercise_failover(&dev, &replicas, &database).await?;
+        find_leader(&replicas, last).await?.signal(Signal::KILL)?;
+        wait_for_leader_write(&dev, &database, last).await
+    };
+    failovers.await.with_context(|| describe_election(&dev, &replicas))?;
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,5 +204,6 @@ async fn typescript_recipe_elects_one_leader_and_rejects_stale_writes() -> Resul
     else {
         return Ok(());
     };
-    exercise_failover(&dev, &replicas, &service).await.map(drop)
+    exercise_failover(&dev, &replicas, &service).await.with_context(|| describe_election(&dev, &replicas))?;
+    Ok(())
 }
