@@ -4,7 +4,7 @@ set -euo pipefail
 root="$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)"
 version="$(sed -n 's/^version = "\(.*\)"/\1/p' "$root/Cargo.toml")"
 # The address in the install commands and the packages' metadata, without the scheme. Until set-repository
-# changes it, its host is in the reserved domain .invalid, which nobody can register.
+# changes it, its host is in the reserved domain .invalid, which cannot be registered.
 repository="$(sed -n 's|^Repository = "https://\(.*\)"|\1|p' "$root/clients/python/pyproject.toml")"
 work="$(mktemp -d)"
 trap 'rm -rf "$work"' EXIT

@@ -83,8 +83,8 @@ fn may_block_until(facts: &Facts<'_>, leases: &LeaseIndex<'_>, record: &Record, 
     }
 }
 
-/// A conversion requests no lock delay of its own, but inherits that of the grant that it replaces. If no client
-/// received that grant, or it is a conversion too, it is assumed to have one.
+/// A conversion inherits the lock delay of the grant that it replaces. If no client received that grant, or it is a
+/// conversion too, it is assumed to have one.
 fn may_inherit_lock_delay(facts: &Facts<'_>, acquire: &Acquire) -> bool {
     let Some(replaced_token) = acquire.replaces else { return false };
     let replaced = facts.tokens.get(&replaced_token).and_then(|history| history.first_acquire()?.as_grant());

@@ -103,8 +103,8 @@ impl<'a, 'b> LockHistoryBuilder<'a, 'b> {
         }
         let begin = self.earliest_unreported_end(grant, calls);
         // The grant must end before a conflicting one is made, and need never end otherwise. If the conflicting grant
-        // was complete before `begin`, the lock had two holders. The interval then shrinks to `begin`, so that the search
-        // finds no place for that `Grant`.
+        // was complete before `begin`, the lock had two holders. The interval then shrinks to `begin`, so that the
+        // search finds no place for that `Grant`.
         let end = superseded_at.map(|superseded_at| superseded_at.max(begin));
         self.add_operation(Operation::EndGrant(token), begin, end);
     }
