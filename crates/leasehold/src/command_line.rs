@@ -120,7 +120,9 @@ pub(crate) fn parse() -> Result<CommandLine, CommandLineError> {
     match &mut line.subcommand {
         // The process that has started these has already warned.
         CliCommand::Reaper(_) | CliCommand::Launch(_) => {}
-        CliCommand::Serve(args) => args.sources.warnings.extend(unknown_variable_warnings(&own_variables, args.check)),
+        CliCommand::Serve(args) => {
+            args.sources.warnings.extend(unknown_variable_warnings(&own_variables, args.flags.check));
+        }
         _ => line.warnings.extend(unknown_variable_warnings(&own_variables, false)),
     }
     Ok(line)

@@ -1,6 +1,7 @@
 //! The settings of `serve`. The order of precedence is flag, environment variable, config file, default.
 
 mod addresses;
+mod args;
 mod console;
 mod dapr;
 mod diagnostics;
@@ -29,16 +30,19 @@ use leasehold_platform::net::{Dialer, is_loopback};
 use leasehold_platform::settings::{self, Secret, display_path};
 
 pub(crate) use self::addresses::client_address;
-use self::addresses::{ListenAddresses, parse_address, parse_origins, unreachable_peer_warning};
+use self::addresses::{
+    ListenAddresses, parse_address, parse_optional_address, parse_origins, unreachable_peer_warning,
+};
+pub(crate) use self::args::ServeArgs;
 pub(crate) use self::console::PASSWORD_FLAG_WARNING;
+use self::encryption::is_exposed_in_plaintext;
 pub(crate) use self::encryption::write_tls_only_marker;
-use self::encryption::{EncryptionArgs, is_exposed_in_plaintext};
 pub(crate) use self::error::ConfigError;
-use self::file::{File, parse_file, read_file};
+use self::file::{parse_file, read_file};
 pub(crate) use self::local_cluster::LocalClusterConfig;
 use self::members::MemberSettings;
 use self::node_id::NodeIdSetting;
-pub(crate) use self::raw::ServeArgs;
+use self::raw::RawSettings;
 use crate::command_line::SettingSources;
 use crate::logging::LogFormat;
 
@@ -58,15 +62,14 @@ pub(crate) struct Settings {
     pub(crate) frontend: FrontendOptions,
     pub(crate) listen: String,
     pub(crate) peer_listen: String,
-    pub(crate) rehearse_from: Option<PathBuf>,
     pub(crate) http_listen: String,
     /// `None` disables the Redis listener.
     pub(crate) redis_listen: Option<String>,
     /// `None` disables the dedicated Sentinel listener.
     pub(crate) sentinel_listen: Option<String>,
     pub(crate) log_format: LogFormat,
-    /// The settings from which `frontend.security` was loaded.
-    encryption: EncryptionArgs,
+    /// The merged settings from which the other fields were resolved.
+    raw: Box<RawSettings>,
     /// The credential files and the systemd unit's config file, which the node reads at every start.
     pub(crate) files: Vec<PathBuf>,
     /// Warnings for the operator about how the settings were interpreted.
@@ -76,14 +79,15 @@ pub(crate) struct Settings {
 impl Settings {
     /// Merges flags, environment variables (already in `args`), the config file and defaults, and validates the result.
     /// An error names the source of the invalid setting.
-    pub(crate) fn load(mut args: ServeArgs) -> Result<Self, ConfigError> {
-        let path = args.config.clone();
+    pub(crate) fn load(args: ServeArgs) -> Result<Self, ConfigError> {
+        let path = &args.flags.config;
         let text = path.as_deref().map(read_file).transpose()?.unwrap_or_default();
         let field = path.as_ref().map_or(String::new(), |path| format!("config file {}", display_path(path)));
-        let file = parse_file(&text, &field)?;
-        let sources = std::mem::take(&mut args.sources);
+        let mut raw = parse_file(&text, &field)?;
+        args.override_file(&mut raw)?;
+        let sources = &args.sources;
         let is_empty = text.lines().all(|line| line.trim().is_empty() || line.trim_start().starts_with('#'));
-        Self::merge_with_sources(args, file, &sources).map_err(|error| {
+        Self::resolve(raw, sources).map_err(|error| {
             let location = match sources.variable_name(&error.field) {
                 Some(variable) => format!("from environment variable {variable}"),
                 None if sources.is_set_by_flag(&error.field) => return error,
@@ -121,27 +125,33 @@ impl Settings {
         console_password: Option<Secret>,
     ) -> Result<Self, ConfigError> {
         let field = path.map_or(String::new(), |path| format!("config file {}", display_path(path)));
-        let mut file = parse_file(text, &field)?;
-        let [client, peer, http, redis] = listen.map(|address| Some(address.to_string()));
-        (file.advertise, file.redis.advertise) = (None, None);
-        (file.redis.sentinel_listen, file.redis.sentinel_advertise) = (None, None);
-        file.level_max = None;
+        let mut raw = parse_file(text, &field)?;
+        let [client, peer, http, redis] = listen;
+        raw.node_id = Some(NodeIdSetting::Number(1));
+        raw.peers = Some(format!("1={peer}"));
+        raw.data_dir = Some(data_dir.to_owned());
+        raw.listen = Some(client.to_string());
+        raw.peer_listen = Some(peer.to_string());
+        raw.http_listen = Some(http.to_string());
+        raw.redis.listen = Some(redis.to_string());
+        raw.advertise = None;
+        raw.redis.advertise = None;
+        raw.redis.sentinel_listen = None;
+        raw.redis.sentinel_advertise = None;
+        raw.level_max = None;
+        raw.rehearse_from = None;
         // `dev` has no TLS. Only a Dapr listener from the file can be on another address than loopback.
-        file.insecure = Some(true);
-        (file.secret_file, file.tls_cert, file.tls_key, file.plaintext) = (None, None, None, None);
-        (file.bootstrap_require_tokens, file.rehearse_from) = (None, None);
-        let args = ServeArgs {
-            node_id: Some(NodeIdSetting::Number(1)),
-            peers: peer.as_ref().map(|peer| format!("1={peer}")),
-            data_dir: Some(data_dir.to_owned()),
-            listen: client,
-            peer_listen: peer,
-            http_listen: http,
-            redis_listen: redis,
-            console_password,
-            ..ServeArgs::default()
-        };
-        let mut settings = Self::merge_with_sources(args, file, &SettingSources::default())?;
+        raw.insecure = Some(true);
+        raw.secret_file = None;
+        raw.tls_cert = None;
+        raw.tls_key = None;
+        raw.plaintext = None;
+        raw.bootstrap_require_tokens = None;
+        if console_password.is_some() {
+            raw.console_password = console_password;
+            raw.console_password_file = None;
+        }
+        let mut settings = Self::resolve(raw, &SettingSources::default())?;
         // `dev` never waits for `cluster init`, even if it listens on all addresses of a container.
         settings.node.bootstrap = true;
         Ok(settings)
@@ -167,43 +177,37 @@ impl Settings {
         )
     }
 
-    /// Like `load`, but takes the contents of the config file.
+    /// Builds the settings from the contents of a config file alone.
     #[cfg(any(test, fuzzing))]
-    pub(crate) fn from_text(args: ServeArgs, text: &str) -> Result<Self, ConfigError> {
-        Self::merge(args, parse_file(text, "config file")?)
+    pub(crate) fn from_text(text: &str) -> Result<Self, ConfigError> {
+        Self::resolve(parse_file(text, "config file")?, &SettingSources::default())
     }
 
-    #[cfg(any(test, fuzzing))]
-    fn merge(args: ServeArgs, file: File) -> Result<Self, ConfigError> {
-        Self::merge_with_sources(args, file, &SettingSources::default())
+    /// Like `load`, but takes the parsed config file.
+    #[cfg(test)]
+    fn merge(args: ServeArgs, mut file: RawSettings) -> Result<Self, ConfigError> {
+        args.override_file(&mut file)?;
+        Self::resolve(file, &args.sources)
     }
 
-    fn merge_with_sources(mut args: ServeArgs, mut file: File, sources: &SettingSources) -> Result<Self, ConfigError> {
+    /// Applies the defaults, reads the files that the settings name, and validates the result.
+    fn resolve(mut raw: RawSettings, sources: &SettingSources) -> Result<Self, ConfigError> {
         let mut warnings = sources.warnings.clone();
-        let members = MemberSettings::resolve(&mut args, &mut file, sources, &mut warnings)?;
+        let members = MemberSettings::resolve(&raw, sources, &mut warnings)?;
         let MemberSettings { node_id, data_dir, peers, is_standalone } = members;
         let own_peer_address = peers.get(&node_id).filter(|_| peers.len() > 1);
         let ListenAddresses { client: listen, peer: peer_listen, http: http_listen, redis: redis_listen, sentinel } =
-            ListenAddresses::resolve(&mut args, &mut file, own_peer_address)?;
+            ListenAddresses::resolve(&raw, own_peer_address)?;
         warnings.extend(peers.iter().filter_map(|(id, address)| unreachable_peer_warning(*id, address, peers.len())));
-        let encryption = args.encryption.with_fallback(file.take_encryption_args());
-        let console_password_file = args.console_password_file.as_ref().or(file.console_password_file.as_ref());
-        let installed_config = args.config.iter().filter(|path| crate::service_user::is_unit_config(path));
-        let files = installed_config.chain(encryption.files()).chain(console_password_file);
-        let files = files.chain(file.redis.password_files()).chain(file.dapr.token_files()).cloned().collect();
-        let advertise = args.advertise.or(file.advertise);
-        let advertise = advertise.map(|address| parse_address("advertise", &address)).transpose()?;
-        let redis_advertise = args.redis_advertise.take().or(file.redis.advertise.take());
-        file.redis.advertise = redis_advertise.map(|address| parse_address("redis-advertise", &address)).transpose()?;
-        let sentinel_advertise = args.redis_sentinel_advertise.take().or(file.redis.sentinel_advertise.take());
-        file.redis.sentinel_advertise =
-            sentinel_advertise.map(|address| parse_address("redis-sentinel-advertise", &address)).transpose()?;
-        let memory_max = file.tuning.memory_max()?;
-        let dapr = file.dapr.resolve(
-            args.dapr_store.or(file.dapr_store),
-            args.dapr_app_id.or(file.dapr_app_id),
-            &mut warnings,
-        )?;
+        let installed_config = raw.config.iter().filter(|path| crate::service_user::is_unit_config(path));
+        let files = installed_config.chain(raw.tls_files()).chain(&raw.console_password_file);
+        let files = files.chain(raw.redis.password_files()).chain(raw.dapr.token_files()).cloned().collect();
+        let advertise = parse_optional_address("advertise", raw.advertise.as_deref())?;
+        raw.redis.advertise = parse_optional_address("redis-advertise", raw.redis.advertise.as_deref())?;
+        raw.redis.sentinel_advertise =
+            parse_optional_address("redis-sentinel-advertise", raw.redis.sentinel_advertise.as_deref())?;
+        let memory_max = raw.tuning.memory_max()?;
+        let dapr = raw.dapr.clone().resolve(raw.dapr_store.clone(), raw.dapr_app_id.clone(), &mut warnings)?;
         let dapr_addresses = dapr.listeners.iter().flat_map(|listener| listener.grpc.iter().chain(&listener.http));
         let listen_addresses = [&listen, &peer_listen, &http_listen]
             .into_iter()
@@ -211,17 +215,15 @@ impl Settings {
             .chain(&sentinel)
             .chain(dapr_addresses);
         let listen_addresses: Vec<&String> = listen_addresses.collect();
-        let allows_plaintext = encryption.insecure.unwrap_or_default();
-        let advertised: Vec<&String> = file.redis.advertise.iter().chain(&file.redis.sentinel_advertise).collect();
-        let security = encryption.resolve(&data_dir, &listen_addresses, &advertised, &mut warnings)?;
+        let allows_plaintext = raw.insecure.unwrap_or_default();
+        let advertised: Vec<&String> = raw.redis.advertise.iter().chain(&raw.redis.sentinel_advertise).collect();
+        let security = raw.load_tls(&data_dir, &listen_addresses, &advertised, &mut warnings)?;
         let is_plaintext_exposed = !allows_plaintext && is_exposed_in_plaintext(security.as_ref(), &listen_addresses);
-        let bootstrap_requires_tokens =
-            args.bootstrap_require_tokens.or(file.bootstrap_require_tokens).unwrap_or(security.is_some());
+        let bootstrap_requires_tokens = raw.bootstrap_require_tokens.unwrap_or(security.is_some());
         if bootstrap_requires_tokens && security.is_none() {
             let problem = "requires TLS, as tokens do: set secret-file (generate one with `leasehold secret`)";
             return Err(ConfigError::new("bootstrap-require-tokens", problem));
         }
-        let rehearse_from = args.rehearse_from.or(file.rehearse_from);
         let is_loopback_only = listen_addresses.iter().all(|address| is_loopback(address));
         if is_standalone {
             let effect = if is_loopback_only || belongs_to_cluster(&data_dir) {
@@ -233,9 +235,8 @@ impl Settings {
         }
         // Empty nodes may replace a lost cluster whose clients still hold locks, which only an operator can determine.
         // That is likely if other machines can connect.
-        let bootstrap =
-            args.bootstrap.or(file.bootstrap).unwrap_or(is_standalone || rehearse_from.is_some()) && is_loopback_only;
-        if let Some(path) = &args.cluster_size_file {
+        let bootstrap = raw.bootstrap.unwrap_or(is_standalone || raw.rehearse_from.is_some()) && is_loopback_only;
+        if let Some(path) = &raw.cluster_size_file {
             let invalid = |problem| ConfigError::new("cluster-size-file", format!("{} {problem}", display_path(path)));
             read_cluster_size(path).map_err(invalid)?;
         }
@@ -248,14 +249,14 @@ impl Settings {
             client_address: advertise.unwrap_or_default(),
             peers,
             bootstrap,
-            rehearse_from: rehearse_from.as_deref().map(read_backup),
+            rehearse_from: raw.rehearse_from.as_deref().map(read_backup),
             bootstrap_requires_tokens,
-            cluster_size_file: args.cluster_size_file,
-            join: args.join.or(file.join).unwrap_or_default(),
-            level_max: args.level_max.or(file.level_max).unwrap_or(LEVEL_MAX),
-            leader_priority: args.leader_priority.or(file.leader_priority).unwrap_or_default(),
-            tuning: file.tuning.resolve()?,
-            clock: match &args.test_clock {
+            cluster_size_file: raw.cluster_size_file.clone(),
+            join: raw.join.unwrap_or_default(),
+            level_max: raw.level_max.unwrap_or(LEVEL_MAX),
+            leader_priority: raw.leader_priority.unwrap_or_default(),
+            tuning: raw.tuning.clone().resolve()?,
+            clock: match &raw.test_clock {
                 Some(file) => {
                     Clock::from_control_file(file).map_err(|error| ConfigError::new("test-clock", error.to_string()))?
                 }
@@ -270,15 +271,13 @@ impl Settings {
         }
         warnings.extend(tokens_without_tls_warning(&node).filter(|_| security.is_none()));
         let own_addresses = [&node.peer_address, &node.client_address, &http_listen].into_iter().chain(advertised);
-        let host_names = [encryption.host_names(own_addresses), vec![leasehold_os::hostname()]].concat();
-        let log_format = args.log_format.or(file.log_format).unwrap_or_default();
-        let redis = file.redis.resolve(&mut warnings)?;
-        let http_origins = parse_origins(&args.http_origins.or(file.http_origins).unwrap_or_default())?;
+        let host_names = [raw.host_names(own_addresses), vec![leasehold_os::hostname()]].concat();
+        let log_format = raw.log_format.unwrap_or_default();
+        let redis = raw.redis.clone().resolve(&mut warnings)?;
+        let http_origins = parse_origins(raw.http_origins.as_deref().unwrap_or_default())?;
         warnings.extend(sources.is_set_by_flag("console-password").then(|| PASSWORD_FLAG_WARNING.to_owned()));
-        let console_password = match console::read_password(args.console_password, args.console_password_file)? {
-            None => console::read_password(file.console_password, file.console_password_file)?,
-            sources => sources,
-        };
+        let console_password =
+            console::read_password(raw.console_password.clone(), raw.console_password_file.as_deref())?;
         let console_password = console::validate_password(console_password, &mut warnings)?;
         let mut frontend = FrontendOptions {
             dapr,
@@ -286,14 +285,14 @@ impl Settings {
             memory_max,
             http_origins,
             host_names,
-            metrics_principals: args.metrics_principals.or(file.metrics_principals).unwrap_or_default(),
+            metrics_principals: raw.metrics_principals.unwrap_or_default(),
             console_password,
             security,
             is_plaintext_exposed,
             is_exposed_without_peers: is_standalone && !is_loopback_only,
             ..FrontendOptions::default()
         };
-        if let Some(file) = &args.test_faults {
+        if let Some(file) = &raw.test_faults {
             test_faults::apply(file, &mut node, &mut frontend)?;
         }
         Ok(Self {
@@ -305,8 +304,7 @@ impl Settings {
             redis_listen,
             sentinel_listen: sentinel,
             log_format,
-            encryption,
-            rehearse_from,
+            raw: Box::new(raw),
             files,
             warnings,
         })

@@ -18,8 +18,9 @@ fn redis_listener_is_disabled_until_address_is_set() {
 
 #[test]
 fn sentinel_port_requires_redis_port_and_its_own_address() {
-    let settings =
-        |flags: &[&str], text: &str| Settings::from_text(parse_flags(&[&MINIMAL_FLAGS, flags].concat()), text);
+    let settings = |flags: &[&str], text: &str| {
+        Settings::merge(parse_flags(&[&MINIMAL_FLAGS, flags].concat()), parse_toml(text).unwrap())
+    };
     let text = "[redis]\nlisten = '127.0.0.1:1'\nsentinel-listen = '127.0.0.1:2'\nsentinel-advertise = 'a:3'";
     let addresses = |flags| {
         let settings = settings(flags, text).unwrap();

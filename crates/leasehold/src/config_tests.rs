@@ -8,6 +8,8 @@ use leasehold_consensus::Tuning;
 use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
 
 use super::*;
+use crate::cli::CliCommand;
+use crate::command_line::tests::parse_with_env;
 
 #[path = "config_redis_tests.rs"]
 mod redis;
@@ -24,12 +26,12 @@ fn parse_flags(line: &[&str]) -> ServeArgs {
 
 const MINIMAL_FLAGS: [&str; 6] = ["--node-id", "1", "--data-dir", "/data", "--peers", "1=10.0.0.1:7401"];
 
-fn parse_toml(text: &str) -> Result<File, String> {
+fn parse_toml(text: &str) -> Result<RawSettings, String> {
     toml::from_str(text).map_err(|error| error.to_string())
 }
 
 fn merge_error(line: &[&str]) -> String {
-    Settings::merge(parse_flags(line), File::default()).unwrap_err().to_string()
+    Settings::merge(parse_flags(line), RawSettings::default()).unwrap_err().to_string()
 }
 
 #[test]
@@ -65,6 +67,31 @@ fn flags_override_file_and_file_overrides_defaults() {
     assert_eq!(settings.node.tuning.heartbeat, Duration::from_millis(70));
     line.push("--join=false");
     assert!(!Settings::merge(parse_flags(&line), parse_toml(text).unwrap()).unwrap().node.join);
+}
+
+#[test]
+fn variables_override_file_and_flags_override_variables() {
+    let text = "data-dir = '/data'\nleader-priority = 1\n[redis]\nlisten = '127.0.0.1:1'\nnamespace = 'kept'";
+    let merged = |line: &str, variables: &[(&str, &str)]| {
+        let CliCommand::Serve(args) = parse_with_env(line, variables).unwrap().subcommand else { panic!("serve") };
+        let settings = Settings::merge(*args, parse_toml(text).unwrap()).unwrap();
+        assert_eq!(settings.frontend.redis.namespace, "kept");
+        (settings.node.leader_priority, settings.redis_listen.unwrap())
+    };
+    let variables = [("LEASEHOLD_LEADER_PRIORITY", "2"), ("LEASEHOLD_REDIS_LISTEN", "127.0.0.1:2")];
+    assert_eq!(merged("serve", &[]), (1, "127.0.0.1:1".to_owned()));
+    assert_eq!(merged("serve", &variables), (2, "127.0.0.1:2".to_owned()));
+    let line = "serve --leader-priority 3 --redis-listen 127.0.0.1:3";
+    assert_eq!(merged(line, &variables), (3, "127.0.0.1:3".to_owned()));
+}
+
+/// clap cannot distinguish a default from a variable's value, and so would replace the value of the key with it.
+#[test]
+fn no_setting_has_a_value_without_its_flag_or_variable() {
+    let mut file = RawSettings::default();
+    let CliCommand::Serve(args) = parse_with_env("serve", &[]).unwrap().subcommand else { panic!("serve") };
+    args.override_file(&mut file).unwrap();
+    assert_eq!(format!("{file:?}"), format!("{:?}", RawSettings::default()));
 }
 
 #[test]
@@ -112,7 +139,7 @@ fn non_loopback_peer_address_requires_peer_listen() {
     let line = |own_host: &str| format!("--node-id 1 --data-dir /d --peers 1={own_host}:7401,2=10.0.0.2:7401");
     let merged = |line: &str| {
         let words: Vec<&str> = line.split(' ').collect();
-        Settings::merge(parse_flags(&words), File::default()).map(|settings| settings.peer_listen)
+        Settings::merge(parse_flags(&words), RawSettings::default()).map(|settings| settings.peer_listen)
     };
     for own_host in ["10.0.0.1", "one.example"] {
         let message = merged(&line(own_host)).unwrap_err().to_string();
@@ -129,7 +156,7 @@ fn non_loopback_peer_address_requires_peer_listen() {
 fn advertised_addresses_come_from_peers_not_wildcard_listen_address() {
     let mut line = MINIMAL_FLAGS.to_vec();
     line.extend(["--peer-listen", "0.0.0.0:7401", "--insecure"]);
-    let settings = Settings::merge(parse_flags(&line), File::default()).unwrap();
+    let settings = Settings::merge(parse_flags(&line), RawSettings::default()).unwrap();
     assert_eq!(settings.node.peer_address, "10.0.0.1:7401");
     assert_eq!(client_address("0.0.0.0:7400".parse().unwrap(), "10.0.0.1:7401"), "10.0.0.1:7400");
     assert_eq!(client_address("127.0.0.1:7400".parse().unwrap(), "10.0.0.1:7401"), "127.0.0.1:7400");
@@ -361,7 +388,7 @@ fn hostname_node_id_works_from_flag_and_file() {
 fn plaintext_accepts_its_values_in_any_case() {
     use encryption::PlaintextPolicy::{Allow, Deny};
     for (word, expected) in [("allow", Allow), ("deny", Deny), ("Deny", Deny)] {
-        assert_eq!(parse_flags(&["--plaintext", word]).encryption.plaintext, Some(expected), "{word}");
+        assert_eq!(parse_flags(&["--plaintext", word]).flags.plaintext, Some(expected), "{word}");
         assert_eq!(parse_toml(&format!("plaintext = '{word}'")).unwrap().plaintext, Some(expected), "{word}");
     }
 }
@@ -376,7 +403,7 @@ fn host_names_are_the_own_and_advertised_names() {
         "--http-listen=localhost:2",
     ];
     let text = "advertise = 'public:3'\ntls-names = 'balancer'\n[redis]\nadvertise = 'redis:4'";
-    let names = Settings::from_text(parse_flags(&flags), text).unwrap().frontend.host_names;
+    let names = Settings::merge(parse_flags(&flags), parse_toml(text).unwrap()).unwrap().frontend.host_names;
     assert_eq!(names, ["balancer", "own", "public", "localhost", "redis", leasehold_os::hostname().as_str()]);
 }
 
@@ -385,7 +412,7 @@ fn http_origins_are_normalized_and_validated() {
     let line = |origins: &str| [&MINIMAL_FLAGS[..], &["--http-origins", origins]].concat().join("\n");
     let settings = |origins: &str| {
         let line = line(origins);
-        Settings::merge(parse_flags(&line.lines().collect::<Vec<_>>()), File::default())
+        Settings::merge(parse_flags(&line.lines().collect::<Vec<_>>()), RawSettings::default())
     };
     let origins = settings("https://a.example/, http://10.0.0.1:8080").unwrap().frontend.http_origins;
     assert_eq!(origins, ["https://a.example", "http://10.0.0.1:8080"]);
@@ -427,6 +454,7 @@ fn console_password_is_read_from_password_file() {
     };
     assert_eq!(password(&[], &format!("console-password-file = '{path}'")), "from-file");
     assert_eq!(password(&["--console-password-file", path], "console-password = 'other'"), "from-file");
+    assert_eq!(password(&["--console-password", "flag"], &format!("console-password-file = '{path}'")), "flag");
     assert!(password(&["--console-password-file", path, "--console-password", "flag"], "").contains("conflicts"));
     assert!(password(&["--console-password-file", "/no/such/file"], "").contains("/no/such/file"));
 }

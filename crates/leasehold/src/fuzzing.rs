@@ -6,7 +6,7 @@ use clap::Parser;
 use leasehold_reaper::control::{Instruction, Report};
 
 use crate::cli::Cli;
-use crate::config::{ServeArgs, Settings};
+use crate::config::Settings;
 
 /// A fuzz target: its name, a function that runs an input and returns whether it parsed, and a function that returns
 /// the seeds.
@@ -26,7 +26,7 @@ fn config(data: &[u8]) -> bool {
     if text.contains("file") {
         return false;
     }
-    match Settings::from_text(ServeArgs::default(), text) {
+    match Settings::from_text(text) {
         Ok(settings) => {
             assert!(settings.node.validate().is_ok());
             true

@@ -49,14 +49,14 @@ const FORCED_EXIT_TIMEOUT_AFTER_SIGNAL: Duration = FORCED_EXIT_TIMEOUT.saturatin
 /// | 65 | the cluster has another data directory on record for this node id, or its format level is unsupported |
 /// | 70 | the node failed, took more than 19 s to stop, or the listen address is not available yet |
 pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
-    let is_check = args.check;
-    if let Some(parent) = args.end_with_parent {
+    let is_check = args.flags.check;
+    if let Some(parent) = args.flags.end_with_parent {
         os::die_with_parent();
         if parent.is_some_and(|parent| Pid::from_raw(parent) != getppid()) {
             return Err(Failure::internal("the parent process has exited"));
         }
     }
-    if args.detach {
+    if args.flags.detach {
         rustix::process::setsid().map_err(|error| Failure::internal(format!("cannot start a session: {error}")))?;
     }
     let mut settings = Settings::load(args).map_err(|error| Failure::usage(error.to_string()))?;

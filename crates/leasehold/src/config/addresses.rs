@@ -6,8 +6,8 @@ use std::net::{SocketAddr, SocketAddrV6};
 use leasehold_platform::net::is_loopback;
 use leasehold_platform::settings;
 
-use super::file::File;
-use super::{ConfigError, HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT, ServeArgs};
+use super::raw::RawSettings;
+use super::{ConfigError, HTTP_LISTEN_DEFAULT, LISTEN_DEFAULT, PEER_LISTEN_DEFAULT};
 
 pub(super) struct ListenAddresses {
     pub(super) client: String,
@@ -21,17 +21,10 @@ pub(super) struct ListenAddresses {
 
 impl ListenAddresses {
     /// `own_peer_address` is the address at which peers connect to this node, or `None` in a single-node cluster.
-    pub(super) fn resolve(
-        args: &mut ServeArgs,
-        file: &mut File,
-        own_peer_address: Option<&String>,
-    ) -> Result<Self, ConfigError> {
-        let address = |field: &str, flag: Option<String>, file: Option<String>, default: &str| {
-            parse_address(field, &flag.or(file).unwrap_or_else(|| default.to_owned()))
-        };
-        let client = address("listen", args.listen.take(), file.listen.take(), LISTEN_DEFAULT)?;
-        let has_peer_listen = args.peer_listen.is_some() || file.peer_listen.is_some();
-        let peer = address("peer-listen", args.peer_listen.take(), file.peer_listen.take(), PEER_LISTEN_DEFAULT)?;
+    pub(super) fn resolve(raw: &RawSettings, own_peer_address: Option<&String>) -> Result<Self, ConfigError> {
+        let client = parse_address("listen", raw.listen.as_deref().unwrap_or(LISTEN_DEFAULT))?;
+        let has_peer_listen = raw.peer_listen.is_some();
+        let peer = parse_address("peer-listen", raw.peer_listen.as_deref().unwrap_or(PEER_LISTEN_DEFAULT))?;
         if let Some(own_peer_address) = own_peer_address.filter(|address| !has_peer_listen && !is_loopback(address)) {
             let problem = format!(
                 "required: this node's address in `peers` is {own_peer_address}, but it listens on {PEER_LISTEN_DEFAULT} by \
@@ -39,11 +32,9 @@ impl ListenAddresses {
             );
             return Err(ConfigError::new("peer-listen", problem));
         }
-        let http = address("http-listen", args.http_listen.take(), file.http_listen.take(), HTTP_LISTEN_DEFAULT)?;
-        let redis = args.redis_listen.take().or(file.redis.listen.take());
-        let redis = redis.map(|address| parse_address("redis-listen", &address)).transpose()?;
-        let sentinel = args.redis_sentinel_listen.take().or(file.redis.sentinel_listen.take());
-        let sentinel = sentinel.map(|address| parse_address("redis-sentinel-listen", &address)).transpose()?;
+        let http = parse_address("http-listen", raw.http_listen.as_deref().unwrap_or(HTTP_LISTEN_DEFAULT))?;
+        let redis = parse_optional_address("redis-listen", raw.redis.listen.as_deref())?;
+        let sentinel = parse_optional_address("redis-sentinel-listen", raw.redis.sentinel_listen.as_deref())?;
         if sentinel.is_some() && redis.is_none() {
             let problem = "Sentinel directs clients to the Redis port, which is disabled: set redis-listen too";
             return Err(ConfigError::new("redis-sentinel-listen", problem));
@@ -140,6 +131,11 @@ fn check_port_conflicts(listeners: &[(&str, Option<&String>)]) -> Result<(), Con
         seen.push((field, host, port));
     }
     Ok(())
+}
+
+/// Like [`parse_address`], for a setting without a default.
+pub(super) fn parse_optional_address(field: &str, address: Option<&str>) -> Result<Option<String>, ConfigError> {
+    address.map(|address| parse_address(field, address)).transpose()
 }
 
 /// Validates a `HOST:PORT` address and returns it without surrounding whitespace or quotes.

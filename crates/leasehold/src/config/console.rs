@@ -1,6 +1,6 @@
 //! The console password, which authenticates operators over HTTP.
 
-use std::path::PathBuf;
+use std::path::Path;
 
 use leasehold_platform::settings::{Secret, display_path};
 
@@ -11,16 +11,16 @@ const PASSWORD_FILE_FIELD: &str = "console-password-file";
 pub(crate) const PASSWORD_FLAG_WARNING: &str = "--console-password is visible to other users of this machine in `ps`: set \
     console-password-file or LEASEHOLD_CONSOLE_PASSWORD instead";
 
-/// Returns the password from one configuration source, which may set it inline or in a file, but not both.
-pub(super) fn read_password(password: Option<Secret>, file: Option<PathBuf>) -> Result<Option<Secret>, ConfigError> {
+/// Returns the password, which may be set inline or in a file, but not both.
+pub(super) fn read_password(password: Option<Secret>, file: Option<&Path>) -> Result<Option<Secret>, ConfigError> {
     match (password, file) {
         (password, None) => Ok(password),
         (Some(_), Some(_)) => {
             Err(ConfigError::new(PASSWORD_FILE_FIELD, format!("conflicts with {PASSWORD_FIELD}: set only one of them")))
         }
         (None, Some(path)) => {
-            let failed = |problem| ConfigError::new(PASSWORD_FILE_FIELD, format!("{} {problem}", display_path(&path)));
-            Secret::read(&path).map(Some).map_err(failed)
+            let failed = |problem| ConfigError::new(PASSWORD_FILE_FIELD, format!("{} {problem}", display_path(path)));
+            Secret::read(path).map(Some).map_err(failed)
         }
     }
 }

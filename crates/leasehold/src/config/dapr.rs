@@ -13,7 +13,7 @@ use super::{ConfigError, parse_address};
 
 const NAMESPACE_DEFAULT: &str = "default";
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileDapr {
     #[serde(default)]
@@ -24,7 +24,7 @@ pub(super) struct FileDapr {
     listeners: Vec<FileListener>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FileStore {
     /// Name of a Dapr lock store (required)
@@ -39,7 +39,7 @@ struct FileStore {
     app_id: Option<String>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FileToken {
     /// A Dapr API token. If any is configured, every Dapr call needs one
@@ -50,7 +50,7 @@ struct FileToken {
     app_id: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FileListener {
     /// Address of a gRPC listener for Dapr only

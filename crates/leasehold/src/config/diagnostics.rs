@@ -9,14 +9,8 @@ use toml::de::{DeTable, DeValue};
 /// enclosing table if the setting is absent.
 pub(super) fn line_of_setting(text: &str, setting: &str) -> Option<usize> {
     let root = DeTable::parse(text).ok()?;
-    // These flags correspond to keys in the `[redis]` table.
-    let setting = match setting {
-        "redis-listen" => "redis.listen",
-        "redis-advertise" => "redis.advertise",
-        "redis-sentinel-listen" => "redis.sentinel-listen",
-        "redis-sentinel-advertise" => "redis.sentinel-advertise",
-        other => other,
-    };
+    // A flag such as `redis-listen` has the key `listen` in the `[redis]` table.
+    let setting = setting.strip_prefix("redis-").map_or_else(|| setting.to_owned(), |key| format!("redis.{key}"));
     let mut table = Some(root.get_ref());
     let mut found: Option<Range<usize>> = None;
     for part in setting.split('.') {

@@ -8,7 +8,8 @@ use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
 use leasehold_platform::net::PlaintextMode;
 use leasehold_platform::settings::display_path;
 
-use super::{EncryptionArgs, Settings};
+use super::Settings;
+use super::raw::RawSettings;
 use crate::logging::LogFormat;
 
 #[derive(Default)]
@@ -27,7 +28,7 @@ impl Settings {
         listing.add_all("http-origins", &frontend.http_origins);
         listing.add_all("peers", node.peers.iter().map(|(id, address)| format!("{id}={address}")));
         listing.add("bootstrap", node.bootstrap);
-        listing.add_all("rehearse-from", self.rehearse_from.as_deref().map(display_path));
+        listing.add_all("rehearse-from", self.raw.rehearse_from.as_deref().map(display_path));
         listing.add("bootstrap-require-tokens", node.bootstrap_requires_tokens);
         listing.add_all("cluster-size-file", node.cluster_size_file.as_deref().map(display_path));
         listing.add("join", node.join);
@@ -41,7 +42,7 @@ impl Settings {
             .as_ref()
             .map(|tls| if tls.plaintext == PlaintextMode::Allowed { "allow" } else { "deny" });
         listing.add("plaintext", plaintext.unwrap_or("allow (TLS is off)"));
-        listing.add_encryption(&self.encryption);
+        listing.add_encryption(&self.raw);
         listing.add_tuning(&node.tuning);
         listing.add_all("tuning.memory-mib", frontend.memory_max.map(|bytes| bytes >> 20));
         listing.add_all("redis.listen", &self.redis_listen);
@@ -73,8 +74,8 @@ impl Listing {
         self.add_all(key, (count > 0).then(|| format!("({count} hidden)")));
     }
 
-    fn add_encryption(&mut self, encryption: &EncryptionArgs) {
-        let EncryptionArgs { secret_file, tls_names, tls_cert, tls_key, tls_ca, insecure, plaintext: _ } = encryption;
+    fn add_encryption(&mut self, raw: &RawSettings) {
+        let RawSettings { secret_file, tls_names, tls_cert, tls_key, tls_ca, insecure, .. } = raw;
         self.add_all("secret-file", secret_file.as_deref().map(display_path));
         // `tls-names` takes effect only with `secret-file`, and `tls-ca` only with `tls-cert`.
         self.add_all("tls-names", secret_file.as_ref().and(tls_names.as_ref()));

@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::builder::BoolishValueParser;
 use leasehold_consensus::is_data_dir;
 use leasehold_platform::net::{PlaintextMode, TlsPolicy, is_loopback};
 use leasehold_platform::settings::{self, display_path};
@@ -10,39 +9,10 @@ use leasehold_platform::tls::{CertificateFiles, NodeTls, read_secrets};
 use serde::Deserialize;
 
 use super::ConfigError;
+use super::raw::RawSettings;
 
 /// A marker file in the data directory. It records that the node has accepted only TLS since its first start.
 const TLS_ONLY_MARKER_FILE: &str = "only-tls";
-
-/// Flags of `serve`. The config file has the same settings.
-#[derive(Debug, Default, clap::Args)]
-pub(crate) struct EncryptionArgs {
-    /// File with the cluster secret from `leasehold secret`; enables TLS on all ports. Use the same file on every node
-    // The variable may contain the secret itself, so the help must not show its value.
-    #[arg(long, env = "LEASEHOLD_SECRET_FILE", hide_env_values = true, value_name = "FILE")]
-    pub(super) secret_file: Option<PathBuf>,
-    /// Whether to accept connections without TLS (default: deny for a new node or one that was first started with deny,
-    /// otherwise allow)
-    #[arg(long, env = "LEASEHOLD_PLAINTEXT", value_enum, ignore_case = true)]
-    pub(super) plaintext: Option<PlaintextPolicy>,
-    /// Extra names and addresses for this node's certificate, such as those of load balancers
-    #[arg(long, env = "LEASEHOLD_TLS_NAMES", value_name = "NAME,…")]
-    pub(super) tls_names: Option<String>,
-    /// Node certificate from your own CA (PEM), instead of --secret-file; must include a DNS name such as node-1
-    #[arg(long, env = "LEASEHOLD_TLS_CERT", value_name = "FILE")]
-    pub(super) tls_cert: Option<PathBuf>,
-    /// Private key for --tls-cert (PEM)
-    #[arg(long, env = "LEASEHOLD_TLS_KEY", value_name = "FILE")]
-    pub(super) tls_key: Option<PathBuf>,
-    /// CA certificate for verifying the other nodes (PEM)
-    #[arg(long, env = "LEASEHOLD_TLS_CA", value_name = "FILE")]
-    pub(super) tls_ca: Option<PathBuf>,
-    /// Start without TLS although other machines can reach the node. Anyone who reaches its ports then controls the
-    /// cluster
-    #[arg(long, env = "LEASEHOLD_INSECURE", num_args = 0..=1, require_equals = true, default_missing_value = "true",
-          value_name = "BOOL", value_parser = BoolishValueParser::new())]
-    pub(super) insecure: Option<bool>,
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, clap::ValueEnum)]
 pub(super) enum PlaintextPolicy {
@@ -54,22 +24,9 @@ pub(super) enum PlaintextPolicy {
     Deny,
 }
 
-impl EncryptionArgs {
-    /// Fills the settings that no flag or variable sets from the config file.
-    pub(super) fn with_fallback(self, file: Self) -> Self {
-        Self {
-            secret_file: self.secret_file.or(file.secret_file),
-            plaintext: self.plaintext.or(file.plaintext),
-            tls_names: self.tls_names.or(file.tls_names),
-            tls_cert: self.tls_cert.or(file.tls_cert),
-            tls_key: self.tls_key.or(file.tls_key),
-            tls_ca: self.tls_ca.or(file.tls_ca),
-            insecure: self.insecure.or(file.insecure),
-        }
-    }
-
-    /// Returns the files that [`Self::resolve`] reads.
-    pub(super) fn files(&self) -> impl Iterator<Item = &PathBuf> {
+impl RawSettings {
+    /// Returns the files that [`Self::load_tls`] reads.
+    pub(super) fn tls_files(&self) -> impl Iterator<Item = &PathBuf> {
         let authority = self.tls_cert.as_ref().and(self.tls_ca.as_ref());
         self.secret_file.iter().chain(&self.tls_cert).chain(&self.tls_key).chain(authority)
     }
@@ -86,7 +43,7 @@ impl EncryptionArgs {
     /// Loads the cluster secret or the certificates. Returns `None` if TLS is not configured, which requires
     /// `insecure` unless all addresses in `listen` are on loopback. The hosts of `advertised` are added to the names
     /// in the certificate.
-    pub(super) fn resolve(
+    pub(super) fn load_tls(
         &self,
         data_dir: &Path,
         listen: &[&String],

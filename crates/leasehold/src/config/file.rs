@@ -1,90 +1,19 @@
 //! Reads and parses the config file.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use leasehold_platform::settings::{self, Secret, display_path};
-use serde::Deserialize;
+use leasehold_platform::settings::{self, display_path};
 
-use super::dapr::FileDapr;
-use super::encryption::{EncryptionArgs, PlaintextPolicy};
-use super::node_id::NodeIdSetting;
-use super::redis::FileRedis;
-use super::tuning::FileTuning;
-use super::{ConfigError, diagnostics, lenient};
+use super::raw::RawSettings;
+use super::{ConfigError, diagnostics};
 use crate::command_line::name_warning;
-use crate::logging::LogFormat;
-
-/// The contents of the config file.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
-pub(super) struct File {
-    #[serde(default, deserialize_with = "lenient::node_id")]
-    pub(super) node_id: Option<NodeIdSetting>,
-    pub(super) data_dir: Option<PathBuf>,
-    pub(super) listen: Option<String>,
-    pub(super) peer_listen: Option<String>,
-    pub(super) http_listen: Option<String>,
-    pub(super) http_origins: Option<String>,
-    #[serde(default, deserialize_with = "lenient::boolean")]
-    pub(super) metrics_principals: Option<bool>,
-    #[serde(default, deserialize_with = "lenient::secret")]
-    pub(super) console_password: Option<Secret>,
-    pub(super) console_password_file: Option<PathBuf>,
-    #[serde(default, deserialize_with = "lenient::peers")]
-    pub(super) peers: Option<String>,
-    pub(super) advertise: Option<String>,
-    #[serde(default, deserialize_with = "lenient::boolean")]
-    pub(super) bootstrap: Option<bool>,
-    pub(super) rehearse_from: Option<PathBuf>,
-    #[serde(default, deserialize_with = "lenient::boolean")]
-    pub(super) bootstrap_require_tokens: Option<bool>,
-    #[serde(default, deserialize_with = "lenient::boolean")]
-    pub(super) join: Option<bool>,
-    #[serde(default, deserialize_with = "lenient::number")]
-    pub(super) level_max: Option<u32>,
-    #[serde(default, deserialize_with = "lenient::number")]
-    pub(super) leader_priority: Option<u32>,
-    #[serde(default, deserialize_with = "lenient::keyword")]
-    pub(super) log_format: Option<LogFormat>,
-    pub(super) dapr_store: Option<String>,
-    pub(super) dapr_app_id: Option<String>,
-    pub(super) secret_file: Option<PathBuf>,
-    #[serde(default, deserialize_with = "lenient::keyword")]
-    pub(super) plaintext: Option<PlaintextPolicy>,
-    pub(super) tls_names: Option<String>,
-    pub(super) tls_cert: Option<PathBuf>,
-    pub(super) tls_key: Option<PathBuf>,
-    pub(super) tls_ca: Option<PathBuf>,
-    #[serde(default, deserialize_with = "lenient::boolean")]
-    pub(super) insecure: Option<bool>,
-    #[serde(default)]
-    pub(super) tuning: FileTuning,
-    #[serde(default)]
-    pub(super) dapr: FileDapr,
-    #[serde(default)]
-    pub(super) redis: FileRedis,
-}
-
-impl File {
-    pub(super) fn take_encryption_args(&mut self) -> EncryptionArgs {
-        EncryptionArgs {
-            secret_file: self.secret_file.take(),
-            plaintext: self.plaintext,
-            tls_names: self.tls_names.take(),
-            tls_cert: self.tls_cert.take(),
-            tls_key: self.tls_key.take(),
-            tls_ca: self.tls_ca.take(),
-            insecure: self.insecure,
-        }
-    }
-}
 
 pub(super) fn read_file(path: &Path) -> Result<String, ConfigError> {
     settings::read_text(path)
         .map_err(|problem| ConfigError::new(format!("config file {}", display_path(path)), problem))
 }
 
-pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
+pub(super) fn parse_file(text: &str, field: &str) -> Result<RawSettings, ConfigError> {
     toml::from_str(text).map_err(|error: toml::de::Error| {
         let misplaced = misplaced_key_hint(error.message());
         if let Some(number) = diagnostics::line_with_secret(text, error.span()) {
@@ -106,7 +35,7 @@ pub(super) fn parse_file(text: &str, field: &str) -> Result<File, ConfigError> {
 /// file belongs to its last table.
 fn misplaced_key_hint(message: &str) -> Option<String> {
     let key = diagnostics::quoted_keys(message)?.next()?;
-    let at_top_level = toml::from_str::<File>("no-such-key = 0").err()?;
+    let at_top_level = toml::from_str::<RawSettings>("no-such-key = 0").err()?;
     let is_top_level = diagnostics::quoted_keys(at_top_level.message())?.skip(1).any(|known| known == key);
     is_top_level.then(|| format!("{key} is a top-level setting: move it above the first [table] of the file"))
 }

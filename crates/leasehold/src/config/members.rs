@@ -7,9 +7,9 @@ use leasehold_consensus::is_data_dir;
 use leasehold_platform::settings::{self, display_path};
 
 use super::addresses::{connectable_address, parse_peers};
-use super::file::File;
 use super::node_id::NodeIdSetting;
-use super::{ConfigError, PEER_LISTEN_DEFAULT, ServeArgs};
+use super::raw::RawSettings;
+use super::{ConfigError, PEER_LISTEN_DEFAULT};
 use crate::command_line::SettingSources;
 
 #[derive(Debug)]
@@ -24,22 +24,19 @@ pub(super) struct MemberSettings {
 
 impl MemberSettings {
     pub(super) fn resolve(
-        args: &mut ServeArgs,
-        file: &mut File,
+        raw: &RawSettings,
         sources: &SettingSources,
         warnings: &mut Vec<String>,
     ) -> Result<Self, ConfigError> {
-        let (node_id, peers) = (args.node_id.or(file.node_id), args.peers.take().or(file.peers.take()));
         let hostname = leasehold_os::hostname();
-        let id_source_hostname = (node_id == Some(NodeIdSetting::Hostname)).then_some(&hostname);
-        let node_id = node_id.map(|id| id.resolve(&hostname)).transpose();
+        let id_source_hostname = (raw.node_id == Some(NodeIdSetting::Hostname)).then_some(&hostname);
+        let node_id = raw.node_id.map(|id| id.resolve(&hostname)).transpose();
         let node_id = node_id.map_err(|problem| ConfigError::new("node-id", problem))?;
-        let is_standalone = node_id.is_none() && peers.is_none();
-        let data_dir = args.data_dir.take().or(file.data_dir.take());
-        let (node_id, data_dir, peers) = match (node_id, data_dir, peers) {
+        let is_standalone = node_id.is_none() && raw.peers.is_none();
+        let (node_id, data_dir, peers) = match (node_id, raw.data_dir.clone(), raw.peers.clone()) {
             (Some(node_id), Some(data_dir), Some(peers)) => (node_id, data_dir, peers),
             (None, Some(data_dir), None) => {
-                let listen = args.peer_listen.as_deref().or(file.peer_listen.as_deref()).unwrap_or(PEER_LISTEN_DEFAULT);
+                let listen = raw.peer_listen.as_deref().unwrap_or(PEER_LISTEN_DEFAULT);
                 (1, data_dir, format!("1={}", connectable_address(settings::trim_quotes_and_whitespace(listen))))
             }
             (_, _, _) if is_standalone => return Err(missing_data_dir_error()),

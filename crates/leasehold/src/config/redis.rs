@@ -12,33 +12,65 @@ use serde::Deserialize;
 use super::file::trim_name;
 use super::{ConfigError, lenient};
 
-/// The keys of the `[redis]` table. Durations are strings, such as "1h".
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields, rename_all = "kebab-case")]
+/// The keys of the `[redis]` table, and the flags of its addresses. Durations are strings, such as "1h".
+#[derive(Debug, Clone, Default, clap::Args, Deserialize)]
+#[group(skip)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileRedis {
+    /// Listen address for Redis clients (default: disabled; the usual port is 7403)
+    #[arg(id = "redis_listen", long = "redis-listen", env = "LEASEHOLD_REDIS_LISTEN", value_name = "HOST:PORT")]
     pub(super) listen: Option<String>,
+    /// Address that other nodes redirect Redis clients to (default: the redis-listen address, with a wildcard host
+    /// replaced by the host from `advertise` or `peers`)
+    #[arg(
+        id = "redis_advertise",
+        long = "redis-advertise",
+        env = "LEASEHOLD_REDIS_ADVERTISE",
+        value_name = "HOST:PORT"
+    )]
     pub(super) advertise: Option<String>,
+    /// Listen address for a dedicated Redis Sentinel port, which .NET clients need for failover (default: disabled; the
+    /// usual port is 26379)
+    #[arg(
+        id = "redis_sentinel_listen",
+        long = "redis-sentinel-listen",
+        env = "LEASEHOLD_REDIS_SENTINEL_LISTEN",
+        value_name = "HOST:PORT"
+    )]
     pub(super) sentinel_listen: Option<String>,
+    /// Address that other nodes announce for the Sentinel port (default: the redis-sentinel-listen address, with a
+    /// wildcard host replaced by the host from `redis-advertise`)
+    #[arg(
+        id = "redis_sentinel_advertise",
+        long = "redis-sentinel-advertise",
+        env = "LEASEHOLD_REDIS_SENTINEL_ADVERTISE",
+        value_name = "HOST:PORT"
+    )]
     pub(super) sentinel_advertise: Option<String>,
     /// Namespace of Redis clients (default: `default`)
+    #[arg(skip)]
     namespace: Option<String>,
-    #[serde(default)]
+    #[arg(skip)]
     passwords: Vec<FilePassword>,
     /// Policy for locks without a TTL: `refuse`, `cap` or `allow` (default: `refuse`)
-    #[serde(default, deserialize_with = "lenient::keyword")]
+    #[arg(skip)]
+    #[serde(deserialize_with = "lenient::keyword")]
     set_without_ttl: Option<CommandPolicy>,
     /// The TTL that the policy `cap` assigns
-    #[serde(default, deserialize_with = "lenient::duration")]
+    #[arg(skip)]
+    #[serde(deserialize_with = "lenient::duration")]
     set_without_ttl_cap: Option<String>,
     /// Policy for deletions that do not check the owner: `refuse` or `allow` (default: `refuse`)
-    #[serde(default, deserialize_with = "lenient::keyword")]
+    #[arg(skip)]
+    #[serde(deserialize_with = "lenient::keyword")]
     del_without_owner_check: Option<CommandPolicy>,
     /// Maximum number of Redis client connections (default: 10000)
-    #[serde(default, deserialize_with = "lenient::number")]
+    #[arg(skip)]
+    #[serde(deserialize_with = "lenient::number")]
     connections_max: Option<usize>,
 }
 
-#[derive(Deserialize)]
+#[derive(Clone, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 struct FilePassword {
     /// A password. If any is configured, every Redis client must authenticate

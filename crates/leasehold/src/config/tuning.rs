@@ -13,7 +13,7 @@ const LOG_MIB_MIN: u64 = 64;
 const MEMORY_MIB_MIN: u64 = 128;
 
 /// The keys of the `[tuning]` table. Durations are strings, such as "50ms".
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct FileTuning {
     /// Interval of leader heartbeats. It grows with the election timeouts (default: `100ms`)

@@ -12,7 +12,7 @@ use crate::reference::{check_or_update_page, code_span, markdown_table};
 use crate::repository::{CHECKOUT, Repository};
 use crate::source::parse_struct_fields;
 
-/// The directory that contains the config file structs, whose names start with `File`.
+/// The directory that contains `RawSettings` and the structs of its tables, whose names start with `File`.
 const CONFIG_DIR: &str = "crates/leasehold/src/config/";
 
 /// Returns the valid keys of a config table, taken from the error message for an unknown key. Returns an empty list if
@@ -88,7 +88,7 @@ fn reference_page_for_settings_is_up_to_date() -> Result<()> {
     let (mut keys, mut docs) = (BTreeSet::new(), BTreeMap::new());
     collect_keys("", &mut keys)?;
     ensure_no_problems(&find_unknown_names(&CHECKOUT, tuning_keys, &keys))?;
-    collect_docs("File", "", &mut docs);
+    collect_docs("RawSettings", "", &mut docs);
     let mut flags = Vec::new();
     for option in Help::from_command(&["serve"])?.options {
         let key = keys.iter().find(|key| key.replace('.', "-") == option.flag()).cloned().unwrap_or_default();
