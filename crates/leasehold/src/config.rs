@@ -138,6 +138,7 @@ impl Settings {
         raw.redis.advertise = None;
         raw.redis.sentinel_listen = None;
         raw.redis.sentinel_advertise = None;
+        raw.cluster_size_file = None;
         raw.level_max = None;
         raw.rehearse_from = None;
         // `dev` has no TLS. Only a Dapr listener from the file can be on another address than loopback.

@@ -322,6 +322,21 @@ fn config_error_reports_line_of_setting() {
 }
 
 #[test]
+fn cluster_size_file_in_config_file_applies_to_serve_but_not_to_dev() {
+    let size = tempfile::NamedTempFile::new().unwrap();
+    let text = format!("{MINIMAL_CONFIG}cluster-size-file = '{}'", size.path().display());
+    let message = load_config(text.as_bytes()).unwrap_err();
+    assert!(message.starts_with("cluster-size-file: ") && message.contains("(line 4 of "), "{message}");
+
+    std::fs::write(&size, "3\n").unwrap();
+    assert_eq!(load_config(text.as_bytes()).unwrap().node.cluster_size_file.as_deref(), Some(size.path()));
+
+    let addresses = [SocketAddr::from(([127, 0, 0, 1], 0)); 4];
+    let dev = Settings::for_dev_from_text(None, &text, Path::new("unused"), addresses, None).unwrap();
+    assert_eq!(dev.node.cluster_size_file, None);
+}
+
+#[test]
 fn names_in_config_file_are_trimmed_but_keep_quotes() {
     let text = "[redis]\nnamespace = 'prod '\n[[dapr.stores]]\nname = 'a'\nnamespace = \"'prod'\"\n";
     let settings = Settings::merge(parse_flags(&MINIMAL_FLAGS), parse_toml(text).unwrap()).unwrap();

@@ -88,7 +88,6 @@ pub(crate) struct RawSettings {
     /// File with the number of nodes, which may change at any time. A node with a higher id and this node's DNS domain
     /// is removed from the cluster once it stops (default: none)
     #[arg(long, env = "LEASEHOLD_CLUSTER_SIZE_FILE", value_name = "FILE")]
-    #[serde(skip)]
     pub(super) cluster_size_file: Option<PathBuf>,
     /// Join an existing cluster as a new member; no effect if this node is already a member. Not needed for a node that
     /// lost its data

@@ -44,6 +44,11 @@ fn collect_keys(table: &str, found: &mut BTreeSet<String>) -> Result<()> {
     Ok(())
 }
 
+/// Returns the key of a flag. The flag `redis-listen` has the key `redis.listen`.
+fn key_of_flag(flag: &str, keys: &BTreeSet<String>) -> Option<String> {
+    keys.iter().find(|key| key.replace('.', "-") == flag).cloned()
+}
+
 /// Collects the field doc comments of a struct and its nested structs, keyed by `table.key`.
 fn collect_docs(name: &str, prefix: &str, found: &mut BTreeMap<String, String>) {
     let sources = CHECKOUT.0.iter().filter(|(path, _)| path.starts_with(CONFIG_DIR));
@@ -91,7 +96,7 @@ fn reference_page_for_settings_is_up_to_date() -> Result<()> {
     collect_docs("RawSettings", "", &mut docs);
     let mut flags = Vec::new();
     for option in Help::from_command(&["serve"])?.options {
-        let key = keys.iter().find(|key| key.replace('.', "-") == option.flag()).cloned().unwrap_or_default();
+        let key = key_of_flag(option.flag(), &keys).unwrap_or_default();
         keys.remove(&key);
         let (variable, description) = option.env_var_and_description();
         flags.push([code_span(&option.syntax), code_span(&key), code_span(variable), description]);
@@ -109,6 +114,31 @@ fn reference_page_for_settings_is_up_to_date() -> Result<()> {
         "settings",
         &[("flags", markdown_table(["Flag", "Key", "Variable", "Description"], flags)), ("file", file_only)],
     )
+}
+
+/// A setting is a flag of `serve` that takes a value, or a key at the top level of the config file. Only `--config` has
+/// no key, because it names that file.
+#[test]
+fn every_setting_has_a_flag_a_variable_and_a_key() -> Result<()> {
+    let mut keys = BTreeSet::new();
+    collect_keys("", &mut keys)?;
+    let mut problems = Vec::new();
+    for option in Help::from_command(&["serve"])?.options.iter().filter(|option| option.syntax.contains('<')) {
+        let flag = option.flag();
+        let variable = format!("LEASEHOLD_{}", flag.to_uppercase().replace('-', "_"));
+        if option.env_var_and_description().0 != variable {
+            problems.push(format!("--{flag} lacks the variable {variable}: add it in {CONFIG_DIR}"));
+        }
+        if let Some(key) = key_of_flag(flag, &keys) {
+            keys.remove(&key);
+        } else if flag != "config" {
+            problems.push(format!("--{flag} has no key: remove its `serde(skip)` in {CONFIG_DIR}"));
+        }
+    }
+    for key in keys.iter().filter(|key| !key.contains('.')) {
+        problems.push(format!("{key} has no flag: add one in {CONFIG_DIR}, or move the key into a table"));
+    }
+    ensure_no_problems(&problems)
 }
 
 /// Searches all sources, because the documentation also mentions variables that only tests and scripts read.
