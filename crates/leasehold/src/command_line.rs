@@ -1,11 +1,9 @@
 //! Parses the command line and the environment variables that correspond to flags.
 //!
-//! clap would use a variable's value verbatim, so this module cleans the value first ([`settings`]) and passes it to
-//! clap as the flag's default. An explicit flag therefore still overrides the variable. An empty variable counts as
-//! unset. An invalid value is an error only if the subcommand has the corresponding flag, and the error names the
-//! variable.
-//!
-//! The manual promises this cleaning, and clap alone fails `namespace_variable_is_stripped_of_quotes_and_whitespace`.
+//! A variable must mean the same whether a shell or `docker run --env-file` has set it, so its value is cleaned first
+//! ([`settings`]), and then passed to clap as the flag's default. An explicit flag therefore still overrides the
+//! variable. An empty variable counts as unset. An invalid value is an error only if the subcommand has the
+//! corresponding flag, and the error names the variable.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

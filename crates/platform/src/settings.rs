@@ -4,8 +4,7 @@
 //! run --env-file` passes `"prod "`. Both must mean the same namespace, so surrounding quotes and whitespace are
 //! stripped repeatedly. Text that looks like a mistake is rejected with an error that shows the correct form.
 //!
-//! A parser of shell words, such as shlex, fails `inner_characters_are_preserved`: a shell may have removed its quotes
-//! already, so `it's` and `team a` are valid values.
+//! Characters inside the value are kept. A shell may have removed its quotes already, so `it's` and `team a` are valid.
 
 mod credential;
 mod file;

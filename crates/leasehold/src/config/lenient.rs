@@ -1,7 +1,6 @@
 //! Deserializers that accept the common spellings of config values.
 //!
-//! serde's own fail `config_accepts_common_value_formats_and_explains_invalid_ones`: they name the expected Rust type,
-//! not the form to write.
+//! An error names the form to write, such as `"100ms"`, instead of a Rust type.
 
 use std::fmt;
 use std::str::FromStr;
