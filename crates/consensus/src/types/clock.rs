@@ -1,5 +1,6 @@
 //! Access to real time. No other module of the server reads the system clocks.
 
+mod control_file;
 mod skewed;
 
 use std::fmt;
@@ -8,6 +9,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::Instant;
+
+pub use self::skewed::ClockSkew;
+use self::skewed::SkewedTime;
 
 /// 2026-04-14 UTC as Unix time. No build is older, so a clock that shows an earlier time is wrong. Raise this with each
 /// release, but never beyond the release date.
@@ -37,7 +41,15 @@ impl Clock {
     /// The file contains one line with two integers, `RATE_PPM WALL_OFFSET_S`, and is polled many times per second.
     /// Fails if its initial contents are malformed or out of range.
     pub fn from_control_file(file: &Path) -> std::io::Result<Self> {
-        skewed::SkewedTime::from_file(file).map(|source| Self(source))
+        let skew = control_file::follow(file)?;
+        Ok(Self::system().with_skew(move || *skew.lock()))
+    }
+
+    /// Returns this clock, made wrong by the skew that `current_skew` returns at each reading. All clock faults of a
+    /// running node are injected here.
+    #[must_use]
+    pub fn with_skew(self, current_skew: impl Fn() -> ClockSkew + Send + Sync + 'static) -> Self {
+        Self(Arc::new(SkewedTime::new(self, current_skew)))
     }
 
     /// Creates a clock with a custom time source.

@@ -1,11 +1,9 @@
 //! `serve --test-faults FILE`: connects a node's network, disk and clock to the faults of its local cluster.
 
 use std::path::Path;
-use std::sync::Arc;
-use std::time::Duration;
 
 use leasehold_consensus::NodeOptions;
-use leasehold_consensus::clock::{Clock, TimeSource};
+use leasehold_consensus::clock::ClockSkew;
 use leasehold_consensus::storage::SyncFault;
 use leasehold_frontend::FrontendOptions;
 use leasehold_local_cluster::{DiskFault, FaultFollower};
@@ -18,7 +16,9 @@ pub(super) fn apply(file: &Path, node: &mut NodeOptions, frontend: &mut Frontend
     let faults = FaultFollower::start(file).map_err(invalid)?;
     frontend.client_gate = faults.client_gate();
     node.dialer = faults.peer_dialer(node.dialer.clone());
-    node.clock = Clock::new(Arc::new(SteppedTime { inner: node.clock.clone(), faults: faults.clone() }));
+    let clock_faults = faults.clone();
+    let current_skew = move || ClockSkew { rate_ppm: 0, wall_offset_s: clock_faults.clock_offset_s() };
+    node.clock = node.clock.clone().with_skew(current_skew);
     node.storage = node.storage.clone().with_faults(move || {
         faults.disk().map(|fault| match fault {
             DiskFault::Slow(delay) => SyncFault::Slow(delay),
@@ -27,21 +27,4 @@ pub(super) fn apply(file: &Path, node: &mut NodeOptions, frontend: &mut Frontend
         })
     });
     Ok(())
-}
-
-struct SteppedTime {
-    inner: Clock,
-    faults: FaultFollower,
-}
-
-impl TimeSource for SteppedTime {
-    fn monotonic(&self) -> Duration {
-        self.inner.monotonic()
-    }
-
-    fn unix_time(&self) -> Duration {
-        let (time, offset_s) = (self.inner.unix_time(), self.faults.clock_offset_s());
-        let offset = Duration::from_secs(offset_s.unsigned_abs());
-        if offset_s < 0 { time.saturating_sub(offset) } else { time.saturating_add(offset) }
-    }
 }
