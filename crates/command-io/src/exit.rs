@@ -4,7 +4,6 @@ use std::fmt::{Display, Write as _};
 use std::process::ExitCode;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use leasehold_client::{Deadlock, Error};
 use serde::Serialize;
@@ -154,7 +153,7 @@ fn humanize_millis(text: &str) -> String {
     let word = |word: &str| {
         let number = word.trim_end_matches([':', ',', ';']);
         let Ok(ms) = number.parse() else { return word.to_owned() };
-        format!("{}{}", humantime::format_duration(Duration::from_millis(ms)), &word[number.len()..])
+        format!("{}{}", output::format_duration_ms(ms), &word[number.len()..])
     };
     text.split(' ').map(word).collect::<Vec<_>>().join(" ")
 }

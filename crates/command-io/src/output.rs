@@ -196,7 +196,7 @@ pub fn format_value(value: &[u8]) -> String {
 /// Formats a duration for display, truncated to milliseconds.
 pub fn format_duration(duration: Duration) -> String {
     let millis = Duration::from_millis(u64::try_from(duration.as_millis()).unwrap_or(u64::MAX));
-    humantime::format_duration(millis).to_string()
+    leasehold_platform::duration::format(millis)
 }
 
 pub fn format_duration_ms(millis: u64) -> String {

@@ -1,7 +1,6 @@
 //! `leasehold history`: shows the recent holders of a lock, and the requests that did not acquire it.
 
-use std::time::{Duration, UNIX_EPOCH};
-
+use jiff::Timestamp;
 use leasehold_client::{HistoryEntry, HistoryResponse, LossReason, Mode};
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
@@ -16,8 +15,6 @@ use super::{diagnose, print_result};
 
 /// The upper bound for `--limit`: the maximum number of entries that a node returns.
 const LIMIT_MAX: i64 = 1_000;
-/// The end of the year 9999, the latest time that can be formatted.
-const UNIX_MS_MAX: u64 = 253_402_300_799_000;
 
 #[derive(Debug, clap::Args)]
 pub struct HistoryArgs {
@@ -108,6 +105,20 @@ pub(super) fn outcome_text(entry: &HistoryEntry) -> String {
     }
 }
 
+/// Formats a time in RFC 3339 format, truncated to seconds. A time beyond the year 9999 is clamped.
 fn format_timestamp(unix_ms: u64) -> String {
-    humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(unix_ms.min(UNIX_MS_MAX))).to_string()
+    let unix_s = (unix_ms / 1_000).cast_signed();
+    let timestamp = Timestamp::from_second(unix_s).unwrap_or(Timestamp::MAX);
+    format!("{timestamp:.0}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timestamp_is_truncated_to_seconds_and_clamped() {
+        assert_eq!(format_timestamp(1_800_000_000_999), "2027-01-15T08:00:00Z");
+        assert_eq!(format_timestamp(u64::MAX), "9999-12-30T22:00:00Z");
+    }
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use leasehold_platform::duration;
 use leasehold_platform::tls::expiry_warning;
 use leasehold_proto::peer as pb;
 use leasehold_state_machine::{ClusterId, FencingToken, LogTime};
@@ -167,7 +168,7 @@ pub(crate) fn tokens_ahead_advice(next_token: FencingToken, now: Duration) -> Op
         format!(
             "fencing tokens are {} ahead of the clocks, so a backup from before the clocks were wrong would restore \
              lower tokens: take a new backup, unless you already have",
-            humantime::format_duration(Duration::from_secs(lead.as_secs() / 60 * 60))
+            duration::format(Duration::from_secs(lead.as_secs() / 60 * 60))
         )
     })
 }

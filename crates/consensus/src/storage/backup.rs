@@ -7,8 +7,9 @@
 mod file;
 
 use std::collections::BTreeMap;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use jiff::Timestamp;
 use leasehold_state_machine::{
     AccessEntry, ClusterId, Limit, Limits, LogTime, PatternState, RedisMove, ReplacedCluster, Role, Setting,
     StateMachine,
@@ -124,10 +125,12 @@ impl Backup {
         Ok(removed.map(|entry| entry.name).collect())
     }
 
-    /// Returns the creation time in RFC 3339 format.
+    /// Returns the creation time in RFC 3339 format. A time beyond the year 9999 is clamped.
     #[must_use]
     pub fn format_created_at(&self) -> String {
-        humantime::format_rfc3339_seconds(SystemTime::UNIX_EPOCH + Duration::from_secs(self.created_at_s)).to_string()
+        let unix_s = i64::try_from(self.created_at_s).unwrap_or(i64::MAX);
+        let timestamp = Timestamp::from_second(unix_s).unwrap_or(Timestamp::MAX);
+        format!("{timestamp:.0}")
     }
 
     /// Returns the longest time that a lease can last without a renewal.

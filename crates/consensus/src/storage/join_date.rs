@@ -3,7 +3,9 @@
 //! A joining node overwrites the low bits of its incarnation with the current hour. The membership records each
 //! member's incarnation, so the date on which a data directory was replaced can be reported without an extra field.
 
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
+
+use jiff::Timestamp;
 
 /// Number of low bits of the incarnation that hold the hour. The Raft id is derived from the remaining bits.
 const HOUR_BITS: u32 = 22;
@@ -20,9 +22,9 @@ pub(crate) fn embed_date(incarnation: u64, now: Duration) -> u64 {
 /// Returns the date on which the node joined, or `None` if the incarnation contains no plausible date.
 pub(crate) fn extract_date(incarnation: u64, now: Duration) -> Option<String> {
     let hour = incarnation & ((1 << HOUR_BITS) - 1);
-    let text = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_secs(hour * SECONDS_PER_HOUR)).to_string();
+    let timestamp = Timestamp::from_second((hour * SECONDS_PER_HOUR).cast_signed()).ok()?;
     let is_plausible = (EARLIEST_HOUR..=now.as_secs() / SECONDS_PER_HOUR + 24).contains(&hour);
-    text.split('T').next().filter(|_| is_plausible).map(ToOwned::to_owned)
+    is_plausible.then(|| timestamp.strftime("%Y-%m-%d").to_string())
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use leasehold_platform::duration;
 use leasehold_proto::peer as pb;
 use parking_lot::Mutex;
 
@@ -42,7 +43,7 @@ impl LinkStats {
         let skew_ms = self.clock_skew_ms?;
         let skew = Duration::from_millis(skew_ms.unsigned_abs());
         let direction = if skew_ms > 0 { "ahead of" } else { "behind" };
-        let rounded = humantime::format_duration(Duration::from_secs((skew + Duration::from_millis(500)).as_secs()));
+        let rounded = duration::format(Duration::from_secs((skew + Duration::from_millis(500)).as_secs()));
         (skew > CLOCK_SKEW_MAX).then(|| format!("is {rounded} {direction} the other nodes"))
     }
 }

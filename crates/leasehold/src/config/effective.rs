@@ -2,9 +2,9 @@
 
 use std::fmt::Display;
 
-use humantime::format_duration;
 use leasehold_consensus::Tuning;
 use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, SetWithoutTtl};
+use leasehold_platform::duration;
 use leasehold_platform::net::PlaintextMode;
 use leasehold_platform::settings::display_path;
 
@@ -86,11 +86,11 @@ impl Listing {
     }
 
     fn add_tuning(&mut self, tuning: &Tuning) {
-        self.add("tuning.heartbeat", format_duration(tuning.heartbeat));
-        self.add("tuning.election-min", format_duration(tuning.election_min));
-        self.add("tuning.election-max", format_duration(tuning.election_max));
-        self.add("tuning.leader-wait-max", format_duration(tuning.leader_wait_max));
-        self.add("tuning.checkpoint-interval", format_duration(tuning.checkpoint_interval));
+        self.add("tuning.heartbeat", duration::format(tuning.heartbeat));
+        self.add("tuning.election-min", duration::format(tuning.election_min));
+        self.add("tuning.election-max", duration::format(tuning.election_max));
+        self.add("tuning.leader-wait-max", duration::format(tuning.leader_wait_max));
+        self.add("tuning.checkpoint-interval", duration::format(tuning.checkpoint_interval));
         self.add("tuning.snapshot-entries", tuning.snapshot_entries);
         self.add("tuning.keep-entries", tuning.keep_entries);
         self.add("tuning.drift-max-ppm", tuning.drift_max_ppm);
@@ -104,7 +104,7 @@ impl Listing {
         self.add_secrets("redis.passwords", redis.passwords.len());
         let without_ttl = match redis.set_without_ttl {
             SetWithoutTtl::Reject => "refuse".to_owned(),
-            SetWithoutTtl::Cap(cap) => format!("cap ({})", format_duration(cap)),
+            SetWithoutTtl::Cap(cap) => format!("cap ({})", duration::format(cap)),
             SetWithoutTtl::Allow => "allow".to_owned(),
         };
         self.add("redis.set-without-ttl", without_ttl);

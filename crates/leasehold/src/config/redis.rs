@@ -6,6 +6,7 @@ use std::time::Duration;
 use leasehold_command_io::args::parse_duration;
 use leasehold_consensus::Limits;
 use leasehold_frontend::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
+use leasehold_platform::duration;
 use leasehold_platform::settings::{self, Secret, display_path};
 use serde::Deserialize;
 
@@ -114,7 +115,7 @@ impl FileRedis {
             let limits = Limits::default();
             let [ttl_min, ttl_max] = [limits.ttl_ms_min, limits.ttl_ms_max].map(Duration::from_millis);
             if !(ttl_min..=ttl_max).contains(&cap) {
-                let clamped = humantime::format_duration(cap.clamp(ttl_min, ttl_max));
+                let clamped = duration::format(cap.clamp(ttl_min, ttl_max));
                 warnings
                     .push(format!("redis.set-without-ttl-cap: outside the allowed TTL range; clamped to {clamped}"));
             }
