@@ -27,7 +27,7 @@ pub use self::bearer::{AuthChannel, Bearer};
 pub use self::diagnosis::{Diagnosis, EarlyFailure};
 pub use self::dial::{Dial, Dialer};
 pub use self::gate::Gate;
-use self::port::{LazySocket, TLS_REQUIRED_MESSAGE};
+use self::port::LazySocket;
 pub use self::port::{Peek, PlaintextMode, Socket, TlsPolicy, TlsPort, TlsStatus};
 use crate::names::is_localhost;
 
@@ -284,9 +284,11 @@ pub fn is_loopback(address: &str) -> bool {
     is_localhost(host) || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
 }
 
-/// Returns whether a node rejected the connection because it requires TLS.
+/// Returns whether a node rejected an HTTP/2 connection because it requires TLS. The node then closes the connection with
+/// the code `INADEQUATE_SECURITY`, before it has read a request.
 #[must_use]
 pub fn is_tls_required(error: &(dyn std::error::Error + 'static)) -> bool {
     std::iter::successors(Some(error), |error| error.source())
-        .any(|error| error.to_string().contains(TLS_REQUIRED_MESSAGE))
+        .filter_map(|error| error.downcast_ref::<h2::Error>())
+        .any(|error| error.reason() == Some(h2::Reason::INADEQUATE_SECURITY) && !error.is_reset())
 }

@@ -44,17 +44,17 @@ pub(super) fn describe_certificate_error(problem: &CertificateError) -> String {
             "lacks a required extended key usage: it needs both serverAuth and clientAuth".to_owned()
         }
         // rustls forwards these from webpki without dedicated variants.
-        CertificateError::Other(other) => match humanize_variant(&other.0).as_str() {
-            "ca used as end entity" => {
+        CertificateError::Other(other) => match other.0.downcast_ref::<webpki::Error>() {
+            Some(webpki::Error::CaUsedAsEndEntity) => {
                 "is a CA certificate (CA:TRUE): use a certificate that this CA has issued for the node".to_owned()
             }
-            "end entity used as ca" => {
+            Some(webpki::Error::EndEntityUsedAsCa) => {
                 "was issued by a certificate that is not a CA: reissue the CA's certificate with CA:TRUE".to_owned()
             }
-            "unsupported cert version" => {
+            Some(webpki::Error::UnsupportedCertVersion) => {
                 "is not an X.509 v3 certificate: reissue it with a subjectAltName extension".to_owned()
             }
-            reason => format!("cannot be used ({reason}): get a new certificate"),
+            _ => format!("cannot be used ({}): get a new certificate", humanize_variant(&other.0)),
         },
         other => format!("cannot be used ({}): get a new certificate", humanize_variant(other)),
     }
