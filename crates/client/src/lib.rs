@@ -86,15 +86,16 @@ pub use api::activity::{latency, metrics_labels, top, tracked_locks};
 pub use api::builder::LockBuilder;
 pub use api::client::Client;
 pub use api::cluster::{
-    change_setting, cluster_backup, cluster_status, cluster_status_with_redis_rejections, finish_redis_move,
-    force_remove_node, limits, raise_level, redis_moves, remove_node, set_limits, set_redis_move, settings,
-    shorten_grace_period, transfer_leader,
+    change_setting, cluster_backup, cluster_status, cluster_status_detailed, cluster_status_with_redis_rejections,
+    finish_redis_move, force_remove_node, limits, raise_level, redis_moves, remove_node, set_limits, set_redis_move,
+    settings, shorten_grace_period, transfer_leader,
 };
 pub use api::convert::{NotDowngraded, NotUpgraded, Upgrade, UpgradeFailure};
+pub use api::detailed_error::DetailedError;
 pub use api::election::{Election, Leader, Leadership};
 pub use api::guard::{Guard, TryAcquire};
 pub use api::history::history;
-pub use api::init::{RestoreRequest, init_cluster, is_misconfigured};
+pub use api::init::{RestoreRequest, init_cluster, init_cluster_detailed};
 pub use api::lock_set_builder::LockSetBuilder;
 pub use api::multi_guard::MultiGuard;
 pub use api::observe::Observe;
@@ -103,6 +104,7 @@ pub use api::reentrant::{ReentrantGuard, ReentrantLock};
 pub use api::session::Session;
 pub use api::session_builder::SessionBuilder;
 pub use api::watch::{Watch, WatchTarget};
+pub use connection::endpoint_error::EndpointErrorKind;
 pub use connection::request_ids::ACQUIRES_MAX;
 pub use connection::resumable_watch::WatchItem;
 pub use error::{Deadlock, Error};

@@ -38,9 +38,6 @@ const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Starts the reason that a node gives to a client for which it has no room. Commands recognize the error by this text.
-pub const NO_MORE_CONNECTIONS_MESSAGE: &str = "it accepts no more connections";
-
 type IoPoll<T> = Poll<io::Result<T>>;
 
 fn set_socket_options(stream: &TcpStream) -> io::Result<()> {

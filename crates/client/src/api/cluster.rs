@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use leasehold_platform::net::AuthChannel;
 use leasehold_proto::v1::change_setting_request::Change;
 use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_proto::v1::{
@@ -14,10 +13,14 @@ use leasehold_proto::v1::{
     RemoveNodeRequest, SetLimitsRequest, SetLimitsResponse, SetRedisMoveRequest, Setting, ShortenGracePeriodRequest,
     StatusRequest, StatusResponse, TransferLeaderRequest, TransferLeaderResponse,
 };
-use tonic::Code;
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
 
+use crate::api::detailed_error::{DetailedError, describe_failures};
 use crate::connection::attempts::{AttemptTracker, Rejection};
-use crate::connection::transport::{self, RpcResult};
+use crate::connection::endpoint_error::EndpointError;
+use crate::connection::grpc_channel::GrpcChannel;
+use crate::connection::transport::{self, CallFailure, RpcResult};
 use crate::error::Error;
 use crate::options::{ClientOptions, is_host_and_port};
 use crate::runtime::{sleep, with_timeout};
@@ -29,25 +32,37 @@ const SLOW_READ: Duration = Duration::from_millis(100);
 /// Maximum size of a backup response. A backup of 10,000 namespaces that each override every limit is about 5 MB.
 const BACKUP_BYTES_MAX: usize = 16 << 20;
 
-pub(super) type ClusterClient = ClusterServiceClient<AuthChannel>;
+pub(super) type ClusterClient = ClusterServiceClient<GrpcChannel>;
 
 /// Returns the cluster status. Queries all endpoints concurrently, and uses the first response from a member that
 /// reports a leader. Failing that, it prefers a member to a node that has yet to join, such as one that lost its data.
 pub async fn cluster_status(options: &ClientOptions) -> Result<StatusResponse, Error> {
+    query_status(options, &StatusRequest::default()).await.map_err(|detailed| detailed.error)
+}
+
+/// Like [`cluster_status`], with the cause of each endpoint's failure. Only for the `leasehold` commands.
+#[doc(hidden)]
+pub async fn cluster_status_detailed(options: &ClientOptions) -> Result<StatusResponse, DetailedError> {
     query_status(options, &StatusRequest::default()).await
 }
 
 /// Like [`cluster_status`], but also collects the Redis commands that the nodes have rejected.
 pub async fn cluster_status_with_redis_rejections(options: &ClientOptions) -> Result<StatusResponse, Error> {
-    query_status(options, &StatusRequest { with_redis_rejections: true, ..Default::default() }).await
+    let request = StatusRequest { with_redis_rejections: true, ..Default::default() };
+    query_status(options, &request).await.map_err(|detailed| detailed.error)
 }
 
-async fn query_status(options: &ClientOptions, request: &StatusRequest) -> Result<StatusResponse, Error> {
-    options.validate()?;
-    let mut responses: FuturesUnordered<_> =
-        options.endpoints.iter().map(|address| fetch_status(options, address, request.clone())).collect();
+async fn query_status(options: &ClientOptions, request: &StatusRequest) -> Result<StatusResponse, DetailedError> {
+    options.validate().map_err(DetailedError::without_failures)?;
+    let mut responses = FuturesUnordered::new();
+    for address in &options.endpoints {
+        responses.push(async move {
+            let response = fetch_status(options, address, request.clone()).await;
+            response.map_err(|failure| (address.clone(), failure))
+        });
+    }
     let mut best: Option<StatusResponse> = None;
-    let mut problems = Vec::new();
+    let mut failures = Vec::new();
     let first_wait = options.connect_timeout.saturating_mul(3).saturating_add(options.call_timeout);
     loop {
         let timeout = if best.as_ref().is_some_and(is_from_member) { LEADER_STATUS_TIMEOUT } else { first_wait };
@@ -57,11 +72,14 @@ async fn query_status(options: &ClientOptions, request: &StatusRequest) -> Resul
                 let rank = |status: &StatusResponse| (is_from_member(status), status.leader.is_some());
                 best = best.into_iter().chain([status]).max_by_key(rank);
             }
-            Some(Err(problem)) => problems.push(problem),
+            Some(Err(failure)) => failures.push(failure),
             None => break,
         }
     }
-    best.ok_or_else(|| Error::Unavailable { message: problems.join("; ") })
+    best.ok_or_else(|| {
+        let error = Error::Unavailable { message: describe_failures(&failures) };
+        DetailedError { error, failures }
+    })
 }
 
 /// A node that has yet to join lists only itself, or the members as of the entries that it has replayed so far.
@@ -74,12 +92,9 @@ async fn fetch_status(
     options: &ClientOptions,
     address: &str,
     request: StatusRequest,
-) -> Result<StatusResponse, String> {
-    let call = async {
-        transport::wait_for_dns(&options.dialer, address, options.call_timeout).await?;
-        transport::cluster_status(&options.dialer, address, request, options.connect_timeout).await
-    };
-    call.await.map_err(|problem| format!("{address}: {problem}"))
+) -> Result<StatusResponse, EndpointError> {
+    transport::wait_for_dns(&options.dialer, address, options.call_timeout).await?;
+    transport::cluster_status(&options.dialer, address, request, options.connect_timeout).await
 }
 
 /// Raises the cluster's format level to `level`, or to the highest that all members support. Rejected if a member is
@@ -240,8 +255,8 @@ async fn call_node<T, F: Future<Output = RpcResult<T>>>(
     options: &ClientOptions,
     address: &str,
     kind: CallKind,
-    call: &impl Fn(AuthChannel) -> F,
-) -> (String, Result<T, tonic::Status>) {
+    call: &impl Fn(GrpcChannel) -> F,
+) -> (String, Result<T, CallFailure>) {
     let call_at = |address: String| {
         Box::pin(async move {
             let timeouts = (options.connect_timeout, options.call_timeout);
@@ -272,51 +287,68 @@ async fn call_node<T, F: Future<Output = RpcResult<T>>>(
 pub(super) async fn call_with_failover<T, F: Future<Output = RpcResult<T>>>(
     options: &ClientOptions,
     kind: CallKind,
-    call: impl Fn(AuthChannel) -> F,
+    call: impl Fn(GrpcChannel) -> F,
 ) -> Result<T, Error> {
-    options.validate()?;
-    let mut problems = Vec::new();
+    call_with_failover_detailed(options, kind, call).await.map_err(|detailed| detailed.error)
+}
+
+/// Like [`call_with_failover`], with the cause of each endpoint's failure.
+pub(super) async fn call_with_failover_detailed<T, F: Future<Output = RpcResult<T>>>(
+    options: &ClientOptions,
+    kind: CallKind,
+    call: impl Fn(GrpcChannel) -> F,
+) -> Result<T, DetailedError> {
+    options.validate().map_err(DetailedError::without_failures)?;
+    let mut failures = Vec::new();
     let mut attempts = AttemptTracker::new(matches!(kind, CallKind::Idempotent | CallKind::AtMostOnce));
     for address in &options.endpoints {
-        if let Err(problem) = transport::wait_for_dns(&options.dialer, address, options.call_timeout).await {
-            problems.push(format!("{address}: {problem}"));
+        if let Err(failure) = transport::wait_for_dns(&options.dialer, address, options.call_timeout).await {
+            failures.push((address.clone(), failure));
             continue;
         }
-        let (address, status) = match call_node(options, address, kind, &call).await {
-            (_, Ok(response)) => return Ok(response),
-            (address, Err(status)) => (address, status),
+        let (address, result) = call_node(options, address, kind, &call).await;
+        let failure = match result {
+            Ok(response) => return Ok(response),
+            Err(CallFailure::Endpoint(failure)) => failure,
+            Err(CallFailure::Status(status)) => match to_rejection(&status) {
+                Some(rejection) => return Err(DetailedError::without_failures(attempts.rejection_error(rejection))),
+                None if status.code() == Code::Unavailable => EndpointError::unavailable(status.message()),
+                None => EndpointError::interrupted(status.message()),
+            },
         };
-        let (code, message) = (status.code(), status.message().to_owned());
-        let (reason, problem) = (format!("{code:?}"), format!("{address}: {message}"));
-        let error = match code {
-            Code::Unavailable => None,
-            Code::DeadlineExceeded | Code::Unknown | Code::Cancelled | Code::Aborted => {
-                attempts.record_unknown_outcome(&problem);
-                None
-            }
-            Code::InvalidArgument | Code::OutOfRange => {
-                // The message starts with the field name.
-                let field = message.split(": ").next().unwrap_or_default().to_owned();
-                Some(Error::InvalidArgument { field, message })
-            }
-            Code::FailedPrecondition
-            | Code::NotFound
-            | Code::PermissionDenied
-            | Code::Unauthenticated
-            | Code::ResourceExhausted => {
-                Some(Error::Refused { reason: reason.clone(), message, over_limit: code == Code::ResourceExhausted })
-            }
-            Code::Ok | Code::AlreadyExists | Code::Unimplemented | Code::Internal | Code::DataLoss => {
-                Some(Error::Server { message })
-            }
-        };
-        if let Some(error) = error {
-            return Err(attempts.rejection_error(Rejection::new(reason, error)));
+        if failure.is_outcome_unknown() {
+            attempts.record_unknown_outcome(&format!("{address}: {}", failure.message));
         }
-        problems.push(problem);
+        failures.push((address, failure));
         if kind == CallKind::AtMostOnce && attempts.is_outcome_unknown() {
             break;
         }
     }
-    Err(attempts.out_of_retries_error(problems.join("; ")))
+    let error = attempts.out_of_retries_error(describe_failures(&failures));
+    Err(DetailedError { error, failures })
+}
+
+/// Returns `None` if another node may still accept the call.
+fn to_rejection(status: &Status) -> Option<Rejection> {
+    let code = status.code();
+    let reason = format!("{code:?}");
+    let message = status.message().to_owned();
+    let error = match code {
+        Code::Unavailable | Code::DeadlineExceeded | Code::Unknown | Code::Cancelled | Code::Aborted => return None,
+        Code::InvalidArgument | Code::OutOfRange => {
+            let field = status.get_details_error_info().and_then(|mut info| info.metadata.remove("field"));
+            Error::InvalidArgument { field: field.unwrap_or_default(), message }
+        }
+        Code::FailedPrecondition
+        | Code::NotFound
+        | Code::PermissionDenied
+        | Code::Unauthenticated
+        | Code::ResourceExhausted => {
+            Error::Refused { reason: reason.clone(), message, over_limit: code == Code::ResourceExhausted }
+        }
+        Code::Ok | Code::AlreadyExists | Code::Unimplemented | Code::Internal | Code::DataLoss => {
+            Error::Server { message }
+        }
+    };
+    Some(Rejection::new(reason, error))
 }

@@ -5,8 +5,9 @@ use std::time::Duration;
 use leasehold_proto::v1::init_request::Kind;
 use leasehold_proto::v1::{InitRequest, InitResponse};
 
-use crate::api::cluster::{CallKind, ClusterClient, call_cluster_service};
-use crate::connection::error_messages::is_permanent_error;
+use crate::api::cluster::{CallKind, ClusterClient, call_with_failover_detailed};
+use crate::api::detailed_error::DetailedError;
+use crate::connection::grpc_channel::GrpcChannel;
 use crate::error::Error;
 use crate::options::ClientOptions;
 
@@ -28,22 +29,22 @@ pub struct RestoreRequest {
 /// in turn. After [`Error::Unavailable`], the cluster may have been formed: repeat the call, which then reports that it
 /// changed nothing.
 pub async fn init_cluster(options: &ClientOptions, restore: Option<&RestoreRequest>) -> Result<InitResponse, Error> {
-    let call = |mut node: ClusterClient| {
+    init_cluster_detailed(options, restore).await.map_err(|detailed| detailed.error)
+}
+
+/// Like [`init_cluster`], with the cause of each endpoint's failure. Only for `leasehold cluster init`.
+#[doc(hidden)]
+pub async fn init_cluster_detailed(
+    options: &ClientOptions,
+    restore: Option<&RestoreRequest>,
+) -> Result<InitResponse, DetailedError> {
+    let call = |channel: GrpcChannel| {
+        let mut node = ClusterClient::new(channel);
         let messages = tokio_stream::iter(to_messages(restore));
         async move { node.init(messages).await }
     };
     // As for a read, a rejection holds for all attempts: had an earlier one formed the cluster, a retry would succeed.
-    call_cluster_service(options, CallKind::Init, call).await
-}
-
-/// Returns whether every endpoint has responded in a way that no retry changes, for example by requiring TLS. Only for
-/// `leasehold cluster init`.
-#[doc(hidden)]
-#[must_use]
-pub fn is_misconfigured(options: &ClientOptions, error: &Error) -> bool {
-    let Error::Unavailable { message } = error else { return false };
-    // The message lists each endpoint with its problem.
-    options.endpoints.iter().all(|address| message.split(&format!("{address}: ")).skip(1).any(is_permanent_error))
+    call_with_failover_detailed(options, CallKind::Init, call).await
 }
 
 fn to_messages(restore: Option<&RestoreRequest>) -> Vec<InitRequest> {

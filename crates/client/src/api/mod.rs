@@ -10,6 +10,7 @@ mod calls;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod convert;
+pub(crate) mod detailed_error;
 pub(crate) mod election;
 pub(crate) mod guard;
 pub(crate) mod history;

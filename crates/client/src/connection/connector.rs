@@ -9,6 +9,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::backoff::Backoff;
+use crate::connection::endpoint_error::EndpointError;
 use crate::connection::endpoint_table::EndpointId;
 use crate::connection::endpoints::Endpoints;
 use crate::connection::stream::Stream;
@@ -22,8 +23,7 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 pub(super) const OTHER_CLUSTER_MESSAGE: &str = "the node belongs to another cluster";
 
-/// The error is a human-readable message.
-pub(super) type OpenResult = Result<(InboundStream, AuthChannel), String>;
+pub(super) type OpenResult = Result<(InboundStream, AuthChannel), EndpointError>;
 
 /// What the tasks of a `Connection` share. Unlike the `Connection`, it does not keep the client running.
 pub(super) struct Connector {
@@ -62,9 +62,10 @@ impl Connector {
         if self.endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref()) {
             return Ok(opened);
         }
-        dialer.look_up(address).await.map_err(|why| format!("{OTHER_CLUSTER_MESSAGE}; {why}"))?;
+        let looked_up = dialer.look_up(address).await;
+        looked_up.map_err(|why| EndpointError::unavailable(format!("{OTHER_CLUSTER_MESSAGE}; {why}")))?;
         self.endpoints.clear_cluster_id();
-        Err(OTHER_CLUSTER_MESSAGE.to_owned())
+        Err(EndpointError::unavailable(OTHER_CLUSTER_MESSAGE))
     }
 
     /// Provides an endpoint with streams from `open`, until one ends or cannot be opened. Returns false in the latter
@@ -90,7 +91,7 @@ impl Connector {
                     stream
                 }
                 Err(problem) => {
-                    tracing::debug!(endpoint = address, problem, "cannot open a stream");
+                    tracing::debug!(endpoint = address, problem = problem.message, "cannot open a stream");
                     let Some(previous) = endpoints.update(|table, _| table.restore_previous(id)) else {
                         endpoints.update(|table, now| table.record_disconnected(id, problem, now));
                         return false;

@@ -19,6 +19,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::connection::backoff::{Backoff, jitter};
 use crate::connection::connector::{Connector, OTHER_CLUSTER_MESSAGE, OpenResult};
+use crate::connection::endpoint_error::EndpointError;
 use crate::connection::endpoint_table::{EndpointId, EndpointTable};
 use crate::connection::transport;
 use crate::options::is_host_and_port;
@@ -112,7 +113,9 @@ impl Discovery {
         let Connector { endpoints, options, .. } = &*self.connector;
         let (address, channel) = endpoints.read(|table| (table.address(endpoint), table.channel(endpoint)));
         let status = transport::long_poll_status(channel?, request, options.connect_timeout).await;
-        status.inspect_err(|problem| tracing::debug!(endpoint = address, problem, "node discovery failed")).ok()
+        status
+            .inspect_err(|error| tracing::debug!(endpoint = address, problem = error.message, "node discovery failed"))
+            .ok()
     }
 
     fn apply_health(&self, endpoint: EndpointId, status: &StatusResponse) {
@@ -182,6 +185,10 @@ impl DiscoveredEndpoint {
             // that connection broke, which also ends the stream.
             None => transport::status_on_channel(channel.clone(), timeout).await?.cluster_id,
         };
-        if cluster_id == self.cluster_id { Ok((inbound, channel)) } else { Err(OTHER_CLUSTER_MESSAGE.to_owned()) }
+        if cluster_id == self.cluster_id {
+            Ok((inbound, channel))
+        } else {
+            Err(EndpointError::unavailable(OTHER_CLUSTER_MESSAGE))
+        }
     }
 }

@@ -14,7 +14,7 @@ use rand::RngExt;
 use tokio_util::sync::CancellationToken;
 
 use crate::clock::Moment;
-use crate::connection::error_messages;
+use crate::connection::endpoint_error::{EndpointError, EndpointErrorKind};
 use crate::connection::stream::Stream;
 use crate::selection::pool::Pool;
 
@@ -229,21 +229,24 @@ impl EndpointTable {
 
     pub(super) fn record_stream_end(&mut self, stream: &Stream, problem: String, now: Moment) {
         if self.contains(stream) {
-            self.record_disconnected(stream.endpoint, problem, now);
+            self.record_disconnected(stream.endpoint, EndpointError::interrupted(problem), now);
         } else if let Some(endpoint) = self.endpoints.get_mut(&stream.endpoint) {
             endpoint.previous.take_if(|(previous, _)| std::ptr::eq(&**previous, stream));
         }
     }
 
     /// Records that the endpoint's stream has ended, or could not be opened.
-    pub(super) fn record_disconnected(&mut self, id: EndpointId, problem: String, now: Moment) {
+    pub(super) fn record_disconnected(&mut self, id: EndpointId, error: EndpointError, now: Moment) {
         let Some(endpoint) = self.endpoints.get_mut(&id) else { return };
         // Once a node has responded, the addresses are known to be right, and another response is a proxy's.
-        let is_permanent = !self.has_connected && error_messages::is_permanent_error(&problem);
+        let is_permanent = !self.has_connected && error.kind == EndpointErrorKind::Misconfigured;
         endpoint.permanent_failures = if is_permanent { endpoint.permanent_failures + 1 } else { 0 };
-        let (had_stream, is_current) = (endpoint.stream.take().is_some(), id == self.pool.current());
+        let had_stream = endpoint.stream.take().is_some();
+        let is_current = id == self.pool.current();
         endpoint.has_failed |= had_stream && is_current;
-        (endpoint.channel, endpoint.is_reconnecting, endpoint.last_error) = (None, false, Some(problem));
+        endpoint.channel = None;
+        endpoint.is_reconnecting = false;
+        endpoint.last_error = Some(error.message);
         // Another endpoint's stream may only have been idle.
         if is_current || !had_stream {
             self.pool.on_failure(id, now, now);
@@ -439,7 +442,7 @@ mod tests {
         let mut table = table_of(&["a:1"]);
         for is_permanent in [true, false] {
             for _ in 0..PERMANENT_FAILURES_MAX {
-                table.record_disconnected(0, WRONG_PORT_MESSAGE.to_owned(), Clock::system().now());
+                table.record_disconnected(0, EndpointError::misconfigured(WRONG_PORT_MESSAGE), Clock::system().now());
             }
             assert_eq!(table.have_all_failed_permanently(), is_permanent);
             connect(&mut table, 0);

@@ -17,6 +17,7 @@ use tokio::sync::mpsc;
 
 use crate::connection::backoff::Backoff;
 use crate::connection::connector::{Connector, OTHER_CLUSTER_MESSAGE, OpenResult};
+use crate::connection::endpoint_error::EndpointError;
 use crate::connection::endpoint_table::{EndpointId, EndpointTable};
 use crate::connection::transport;
 use crate::runtime::{sleep, with_timeout};
@@ -89,7 +90,7 @@ impl PinnedEndpoint {
         let Connector { endpoints, options, .. } = &*self.connector;
         let opened = transport::open_stream(&self.dialer, &self.address, options.connect_timeout, operations).await?;
         let is_same_cluster = endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref());
-        if is_same_cluster { Ok(opened) } else { Err(OTHER_CLUSTER_MESSAGE.to_owned()) }
+        if is_same_cluster { Ok(opened) } else { Err(EndpointError::unavailable(OTHER_CLUSTER_MESSAGE)) }
     }
 }
 

@@ -289,6 +289,7 @@ mod tests {
 
     use super::*;
     use crate::ClientOptions;
+    use crate::connection::endpoint_error::EndpointError;
     use crate::connection::endpoints::Endpoints;
     use crate::connection::error_messages::WRONG_PORT_MESSAGE;
 
@@ -303,7 +304,7 @@ mod tests {
                 let options = ClientOptions::new(&addresses);
                 let connection = Connection::new(Endpoints::new(&addresses, options.clock.clone()), options);
                 for _ in 0..9 {
-                    let problem = WRONG_PORT_MESSAGE.to_owned();
+                    let problem = EndpointError::misconfigured(WRONG_PORT_MESSAGE);
                     connection.endpoints.update(|table, now| table.record_disconnected(0, problem, now));
                 }
                 let mut feed = ResumableWatch::new(connection, "default".to_owned(), None, None);

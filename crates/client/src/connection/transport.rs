@@ -13,8 +13,11 @@ use prost::Message;
 use tokio::sync::mpsc;
 use tonic::Code;
 use tonic::transport::Endpoint;
+use tonic_types::StatusExt as _;
 
-use crate::connection::error_messages::{self, HttpStatusChannel, WRONG_PORT_MESSAGE, diagnose_status};
+use crate::connection::endpoint_error::{EndpointError, EndpointErrorKind};
+use crate::connection::error_messages::{self, WRONG_PORT_MESSAGE, diagnose_status};
+use crate::connection::grpc_channel::GrpcChannel;
 use crate::runtime::with_timeout;
 
 /// The interval between HTTP/2 keepalive pings. A node that is silent for this interval plus `KEEP_ALIVE_TIMEOUT` is
@@ -30,8 +33,14 @@ const FRAME_BYTES_MAX: usize = 256 << 10;
 pub(crate) const OPERATION_BYTES_MAX: usize = (1 << 20) - 64;
 
 pub(crate) type RpcResult<T> = Result<tonic::Response<T>, tonic::Status>;
-/// The error is a human-readable message.
-type StatusResult = Result<StatusResponse, String>;
+type StatusResult = Result<StatusResponse, EndpointError>;
+
+/// Why a call on its own connection failed.
+pub(crate) enum CallFailure {
+    /// The node responded with this status.
+    Status(tonic::Status),
+    Endpoint(EndpointError),
+}
 
 /// The receiving side of a stream to one node.
 pub(crate) struct InboundStream {
@@ -43,29 +52,24 @@ pub(crate) struct InboundStream {
 }
 
 /// Opens the `Connect` stream to `address` (`HOST:PORT`), which sends `operations`, batching those that are ready into
-/// frames. Also returns the stream's connection. The error is a human-readable message.
+/// frames. Also returns the stream's connection.
 pub(crate) async fn open_stream(
     dialer: &Dialer,
     address: &str,
     timeout: Duration,
     operations: mpsc::Receiver<Operation>,
-) -> Result<(InboundStream, AuthChannel), String> {
-    let bearer = dialer.bearer(address)?;
+) -> Result<(InboundStream, AuthChannel), EndpointError> {
+    let bearer = dialer.bearer(address).map_err(EndpointError::unavailable)?;
     let (channel, diagnosis) = dial(dialer, address, &bearer, timeout).await?;
     let opening = async {
         let mut client =
-            LockServiceClient::new(HttpStatusChannel(channel.clone())).max_decoding_message_size(RESPONSE_BYTES_MAX);
+            LockServiceClient::new(GrpcChannel(channel.clone())).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let response = client.connect(batch_into_frames(operations)).await;
         let response = response.map_err(|status| diagnose_status(&status, &diagnosis))?;
-        // A plain web server also responds, so check the content type.
-        let content_type = response.metadata().get("content-type");
-        if !content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc")) {
-            return Err(error_messages::describe_non_grpc_response(&response));
-        }
         let cluster_id = response.metadata().get(CLUSTER_HEADER).and_then(|id| Some(id.to_str().ok()?.to_owned()));
         Ok((InboundStream { responses: response.into_inner(), cluster_id, bearer }, channel))
     };
-    with_timeout(timeout, opening).await.unwrap_or_else(|| Err(no_response_message(timeout)))
+    with_timeout(timeout, opening).await.unwrap_or_else(|| Err(no_response_error(timeout)))
 }
 
 /// Fetches the cluster status from the node at `address`.
@@ -75,7 +79,8 @@ pub(crate) async fn cluster_status(
     request: StatusRequest,
     timeout: Duration,
 ) -> StatusResult {
-    let (channel, diagnosis) = dial(dialer, address, &dialer.bearer(address)?, timeout).await?;
+    let bearer = dialer.bearer(address).map_err(EndpointError::unavailable)?;
+    let (channel, diagnosis) = dial(dialer, address, &bearer, timeout).await?;
     request_status(channel, request, timeout, &diagnosis).await
 }
 
@@ -96,9 +101,20 @@ async fn request_status(
     diagnosis: &Diagnosis,
 ) -> StatusResult {
     let timeout = timeout + Duration::from_millis(request.wait_ms.into());
-    let mut client = ClusterServiceClient::new(channel);
-    let response = with_timeout(timeout, client.status(request)).await.ok_or_else(|| no_response_message(timeout))?;
-    response.map(tonic::Response::into_inner).map_err(|status| diagnose_status(&status, diagnosis))
+    let mut client = ClusterServiceClient::new(GrpcChannel(channel));
+    match with_timeout(timeout, client.status(request)).await {
+        Some(Ok(response)) => Ok(response.into_inner()),
+        // A node reports its status whatever its state, unless it has no room for the connection.
+        Some(Err(status)) if is_not_ready(&status) => {
+            Err(EndpointError::new(EndpointErrorKind::ConnectionLimit, status.message()))
+        }
+        Some(Err(status)) => Err(diagnose_status(&status, diagnosis)),
+        None => Err(no_response_error(timeout)),
+    }
+}
+
+fn is_not_ready(status: &tonic::Status) -> bool {
+    status.get_details_error_info().is_some_and(|info| info.reason == "NOT_READY")
 }
 
 /// Opens a dedicated connection to `address`, and runs `call` on it.
@@ -106,35 +122,44 @@ pub(crate) async fn call_on_new_connection<T, F: Future<Output = RpcResult<T>>>(
     dialer: &Dialer,
     address: &str,
     (connect_timeout, timeout): (Duration, Duration),
-    call: impl Fn(AuthChannel) -> F,
-) -> Result<T, tonic::Status> {
-    let dialing = async { dial(dialer, address, &dialer.bearer(address)?, connect_timeout).await };
-    let (channel, diagnosis) = dialing.await.map_err(tonic::Status::unavailable)?;
-    match with_timeout(timeout, call(channel)).await {
-        Some(Err(status)) if status.code() == Code::Unimplemented && !error_messages::has_http_status(&status) => {
-            // Both an older node and an unrelated gRPC service return `Unimplemented`. Only a node supports the status
-            // call.
-            let is_node = cluster_status(dialer, address, StatusRequest::default(), connect_timeout).await.is_ok();
-            Err(tonic::Status::unavailable(if is_node { OLDER_VERSION_MESSAGE } else { WRONG_PORT_MESSAGE }))
-        }
-        Some(Err(status)) => Err(error_messages::explain_status(&status, &diagnosis).unwrap_or(status)),
-        Some(Ok(response)) => Ok(response.into_inner()),
-        None => Err(tonic::Status::deadline_exceeded(no_response_message(timeout))),
+    call: impl Fn(GrpcChannel) -> F,
+) -> Result<T, CallFailure> {
+    let bearer = dialer.bearer(address).map_err(EndpointError::unavailable).map_err(CallFailure::Endpoint)?;
+    let (channel, diagnosis) = dial(dialer, address, &bearer, connect_timeout).await.map_err(CallFailure::Endpoint)?;
+    let status = match with_timeout(timeout, call(GrpcChannel(channel))).await {
+        Some(Ok(response)) => return Ok(response.into_inner()),
+        Some(Err(status)) => status,
+        None => return Err(CallFailure::Endpoint(no_response_error(timeout))),
+    };
+    if let Some(explained) = error_messages::explain_status(&status, &diagnosis) {
+        return Err(CallFailure::Endpoint(explained));
     }
+    if status.code() != Code::Unimplemented {
+        return Err(CallFailure::Status(status));
+    }
+    // Both an older node and an unrelated gRPC service return `Unimplemented`. Only a node supports the status call.
+    let is_node = cluster_status(dialer, address, StatusRequest::default(), connect_timeout).await.is_ok();
+    Err(CallFailure::Endpoint(if is_node {
+        EndpointError::unavailable(OLDER_VERSION_MESSAGE)
+    } else {
+        EndpointError::misconfigured(WRONG_PORT_MESSAGE)
+    }))
 }
 
 /// Waits up to `timeout` for the first DNS lookup of a host. A call that dials only once needs this, because a lookup
 /// can outlast the connect timeout: it takes 5 s longer if the first name server does not respond.
-pub(crate) async fn wait_for_dns(dialer: &Dialer, address: &str, timeout: Duration) -> Result<(), String> {
+pub(crate) async fn wait_for_dns(dialer: &Dialer, address: &str, timeout: Duration) -> Result<(), EndpointError> {
     if !dialer.hosts().needs_lookup(address) {
         return Ok(());
     }
     let resolved = with_timeout(timeout, dialer.look_up(address)).await;
-    resolved.unwrap_or_else(|| Err(ResolveError::Unanswered.into())).map_err(|error| error.to_string())
+    let resolved = resolved.unwrap_or_else(|| Err(ResolveError::Unanswered.into()));
+    resolved.map_err(|error| EndpointError::unavailable(error.to_string()))
 }
 
-fn no_response_message(timeout: Duration) -> String {
-    format!("connected, but no response within {timeout:?}: the process may be stopped or overloaded")
+fn no_response_error(timeout: Duration) -> EndpointError {
+    let message = format!("connected, but no response within {timeout:?}: the process may be stopped or overloaded");
+    EndpointError::new(EndpointErrorKind::NoResponse, message)
 }
 
 async fn dial(
@@ -142,9 +167,9 @@ async fn dial(
     address: &str,
     bearer: &Bearer,
     timeout: Duration,
-) -> Result<(AuthChannel, Diagnosis), String> {
+) -> Result<(AuthChannel, Diagnosis), EndpointError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
-        .map_err(|error| error.to_string())?
+        .map_err(|error| EndpointError::unavailable(error.to_string()))?
         .connect_timeout(timeout)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
@@ -152,11 +177,13 @@ async fn dial(
     let diagnosis = Diagnosis::default();
     match with_timeout(timeout, dialer.connect_diagnosed(&endpoint, &diagnosis)).await {
         Some(Ok(channel)) => Ok((AuthChannel::new(channel, bearer.clone()), diagnosis)),
-        _ if dialer.hosts().is_resolving(address) => Err(ResolveError::Unanswered.to_string()),
-        Some(Err(error)) if !error_messages::is_dial_timeout(&error) => {
-            Err(error_messages::describe_dial_error(&error, &diagnosis))
+        _ if dialer.hosts().is_resolving(address) => {
+            Err(EndpointError::unavailable(ResolveError::Unanswered.to_string()))
         }
-        _ => Err(error_messages::describe_dial_timeout(dialer, timeout)),
+        Some(Err(error)) if !error_messages::is_dial_timeout(&error) => {
+            Err(error_messages::explain_dial_error(&error, &diagnosis))
+        }
+        _ => Err(EndpointError::unavailable(error_messages::describe_dial_timeout(dialer, timeout))),
     }
 }
 

@@ -6,16 +6,17 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_client::clock::Clock;
-use leasehold_client::{InitResponse, RestoreRequest, init_cluster, is_misconfigured};
+use leasehold_client::{EndpointErrorKind, InitResponse, RestoreRequest, init_cluster_detailed};
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
 use leasehold_connection::args::ConnectionArgs;
+use leasehold_connection::connectivity::diagnose_error;
 use leasehold_platform::settings::{decode_text, display_path, read_limited};
 use serde::Serialize;
 
 use super::health::POLL_INTERVAL;
-use crate::{BackupReader, diagnose, print_result};
+use crate::{BackupReader, print_result};
 
 pub(crate) const HELP: &str = "All nodes must be running and empty, and have the same `peers`. Beyond loopback, even a \
      single node needs that setting. To replace a lost cluster, use --from, because \
@@ -90,23 +91,26 @@ async fn send_until_available(
     connection: &ConnectionArgs,
     restore: Option<&RestoreRequest>,
 ) -> Result<InitResponse, Failure> {
-    let (options, clock) = (connection.client_options(), Clock::system());
-    let (start, wait) = (clock.now(), connection.explicit_timeout().unwrap_or(WAIT_DEFAULT));
+    let options = connection.client_options();
+    let wait = connection.explicit_timeout().unwrap_or(WAIT_DEFAULT);
+    let clock = Clock::system();
+    let start = clock.now();
     let mut is_first_failure = true;
     loop {
-        let result = init_cluster(&options, restore).await;
-        let is_permanent = result.as_ref().is_err_and(|error| is_misconfigured(&options, error));
-        match diagnose(&options, result).await {
-            Err(Failure { exit: Exit::Unavailable, message, .. })
-                if !is_permanent && clock.now().since(start) < wait =>
-            {
-                if std::mem::take(&mut is_first_failure) {
-                    output::print_notice(&format!("leasehold: retrying: {message}"));
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
-            }
-            result => return result,
+        let detailed = match init_cluster_detailed(&options, restore).await {
+            Ok(response) => return Ok(response),
+            Err(detailed) => detailed,
+        };
+        let misconfigured = detailed.endpoints_with(EndpointErrorKind::Misconfigured);
+        let is_permanent = misconfigured.len() == options.endpoints.len();
+        let failure = diagnose_error(&options, detailed.error).await;
+        if failure.exit != Exit::Unavailable || is_permanent || clock.now().since(start) >= wait {
+            return Err(failure);
         }
+        if std::mem::take(&mut is_first_failure) {
+            output::print_notice(&format!("leasehold: retrying: {}", failure.message));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

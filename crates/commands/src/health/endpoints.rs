@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
+use leasehold_client::{
+    ClientOptions, DetailedError, EndpointErrorKind, NodeStatus, StatusResponse, cluster_status_detailed,
+};
 use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output::print_notice;
 use leasehold_platform::names;
-use leasehold_platform::net::NO_MORE_CONNECTIONS_MESSAGE;
 
 use super::one_cluster::compare_clusters;
 
@@ -39,8 +40,9 @@ impl EndpointCheck {
         };
         for (address, response) in options.endpoints.iter().zip(&responses) {
             let Err(error) = response else { continue };
+            let is_full = !error.endpoints_with(EndpointErrorKind::ConnectionLimit).is_empty();
             match find_node(&status.nodes, address).await {
-                Some(node) if error.to_string().contains(NO_MORE_CONNECTIONS_MESSAGE) => check.problems.push(format!(
+                Some(node) if is_full => check.problems.push(format!(
                     "node {} has reached its limit of connections at {address} (share one connection per client process)",
                     node.id
                 )),
@@ -69,11 +71,11 @@ impl EndpointCheck {
 }
 
 /// Tries twice, because a busy node may miss one timeout.
-async fn query(options: &ClientOptions, address: &str) -> Result<StatusResponse, Error> {
+async fn query(options: &ClientOptions, address: &str) -> Result<StatusResponse, DetailedError> {
     let options = ClientOptions { endpoints: vec![address.to_owned()], ..options.clone() };
-    match cluster_status(&options).await {
+    match cluster_status_detailed(&options).await {
         Ok(status) => Ok(status),
-        Err(_) => cluster_status(&options).await,
+        Err(_) => cluster_status_detailed(&options).await,
     }
 }
 

@@ -6,7 +6,6 @@
 use std::time::Duration;
 
 use leasehold_consensus::clock::Clock;
-use leasehold_platform::net::NO_MORE_CONNECTIONS_MESSAGE;
 use parking_lot::Mutex;
 use tracing::warn;
 
@@ -29,7 +28,7 @@ pub(crate) enum Shortage {
 
 impl From<Shortage> for CallError {
     fn from(shortage: Shortage) -> Self {
-        Self::NotReady { reason: format!("{NO_MORE_CONNECTIONS_MESSAGE}, because {shortage}") }
+        Self::NotReady { reason: format!("it accepts no more connections, because {shortage}") }
     }
 }
 

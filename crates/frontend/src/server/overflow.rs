@@ -50,6 +50,7 @@ async fn reject_http(request: Request, next: Next) -> Response {
 }
 
 /// The cluster status reports a lack of descriptors, but not a full port. It must not pass for a healthy node's.
+/// `cluster health` recognizes a full port by `NOT_READY`, so the status call must not fail with that for another reason.
 fn is_served(path: &str, shortage: Shortage) -> bool {
     MONITORING_PATHS.contains(&path) || shortage == Shortage::Descriptors && STATUS_PATHS.contains(&path)
 }

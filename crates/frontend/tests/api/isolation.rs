@@ -7,10 +7,12 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, Stream, StreamExt};
 use leasehold_frontend::{DaprOptions, DaprStore, FrontendOptions};
 use leasehold_proto::v1;
+use leasehold_proto::v1::cluster_service_client::ClusterServiceClient;
 use leasehold_state_machine::{ChangeAccess, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::{Code, Request};
+use tonic_types::StatusExt as _;
 
 use crate::server::{Server, acquire_request, connect, eventually, wait_until_ready, with_timeout};
 
@@ -141,6 +143,16 @@ async fn full_port_tells_new_clients_its_limit() {
     admitted.acquire(with_token("lht_a", acquire_request("a", None))).await.unwrap();
     let rejected = server.lock_client().acquire(with_token("lht_a", acquire_request("b", None))).await.unwrap_err();
     assert!(rejected.code() == Code::Unavailable && rejected.message().contains(CAUSE), "{rejected:?}");
+}
+
+/// `cluster health` recognizes a full port by this reason.
+#[tokio::test]
+async fn status_call_on_a_full_port_fails_with_not_ready() {
+    let server = start_with_tokens(FrontendOptions { connections_max: 1, ..FrontendOptions::default() }).await;
+    let mut admitted = server.lock_client();
+    admitted.acquire(with_token("lht_a", acquire_request("a", None))).await.unwrap();
+    let rejected = ClusterServiceClient::new(server.channel()).status(v1::StatusRequest::default()).await.unwrap_err();
+    assert_eq!(rejected.get_details_error_info().unwrap().reason, "NOT_READY");
 }
 
 #[tokio::test]
