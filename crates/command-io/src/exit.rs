@@ -124,9 +124,14 @@ pub fn format_deadlock(deadlock: &Deadlock) -> String {
     text
 }
 
+/// Returns the message of a validation error without the name of its field.
+pub fn without_field<'a>(field: &str, message: &'a str) -> &'a str {
+    message.strip_prefix(field).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(message)
+}
+
 /// Rewrites a validation error from the cluster so that it names the command-line flag instead of the protobuf field.
 fn to_flag_error(field: &str, message: &str) -> String {
-    let problem = message.strip_prefix(field).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(message);
+    let problem = without_field(field, message);
     let last = field.rsplit('.').next().unwrap_or(field);
     let flag = match last {
         "ttl_ms" => "--ttl",

@@ -1,7 +1,7 @@
 //! `leasehold redis`: maps Redis databases to namespaces, and moves locks from and to a Redis.
 
 use clap::builder::NonEmptyStringValueParser;
-use leasehold_client::{RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
+use leasehold_client::{Error, RedisDatabase, Setting, SettingChange, SettingKind, change_setting, settings};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
 use leasehold_redis_copy::{self as copy, FinishArgs, MoveArgs, MoveCommand, OpenArgs};
@@ -81,12 +81,15 @@ pub(super) async fn run(command: RedisCommand) -> Result<Exit, Failure> {
         }
     };
     let options = args.connection.client_options();
-    let changed = diagnose(&options, change_setting(&options, change).await).await.map_err(|mut failure| {
-        if failure.message.ends_with("unmap it first") {
-            failure.message += ". If it is still in use, choose another number, or database 0, which needs no mapping";
+    let is_map = matches!(change, SettingChange::Set(_));
+    let changed = match change_setting(&options, change).await {
+        // `parse_database` has checked the range, so the number is invalid only if it is mapped to another namespace.
+        Err(Error::InvalidArgument { field, message }) if is_map && field == "database" => {
+            let advice = "If it is still in use, choose another number, or database 0, which needs no mapping";
+            return Err(Failure::usage(format!("{message}. {advice}")));
         }
-        failure
-    })?;
+        result => diagnose(&options, result).await?,
+    };
     let mapping = changed.setting.and_then(MappingJson::from_setting);
     print_result(args.output.output, &mapping, || output::print_table(header, mapping.iter().map(MappingJson::row)))?;
     Ok(Exit::Ok)

@@ -1,8 +1,8 @@
 //! `leasehold set-value`: replaces the value published with a grant.
 
-use leasehold_client::{Token, ValueSet};
+use leasehold_client::{Error, Token, ValueSet};
 use leasehold_command_io::args::OutputArgs;
-use leasehold_command_io::exit::{Exit, Failure};
+use leasehold_command_io::exit::{Exit, Failure, without_field};
 use leasehold_command_io::output::{self, print_notice, sanitize};
 use leasehold_connection::args::ClientArgs;
 use leasehold_connection::connectivity;
@@ -42,12 +42,13 @@ struct SetValueJson {
 pub(super) async fn run(args: SetValueArgs) -> Result<Exit, Failure> {
     let SetValueArgs { name, token, value, version, client, output } = args;
     let client = connectivity::connect(&client).await?;
-    let response = client.set_value(&name, Token(token), version, value.as_bytes()).await.map_err(|error| {
-        let Failure { exit, message, outcome_unknown } = error.into();
+    let response = match client.set_value(&name, Token(token), version, value.as_bytes()).await {
         // This subcommand takes the value as a positional argument, not as a flag.
-        let message = message.strip_prefix("--value").map(|rest| format!("VALUE{rest}")).unwrap_or(message);
-        Failure { exit, message, outcome_unknown }
-    })?;
+        Err(Error::InvalidArgument { field, message }) if field == "value" => {
+            return Err(Failure::usage(format!("VALUE: {}", without_field(&field, &message))));
+        }
+        result => result?,
+    };
     let shown = sanitize(&name);
     let json = match response {
         ValueSet::Set { version } => SetValueJson { was_set: true, version: Some(version), reason: None },

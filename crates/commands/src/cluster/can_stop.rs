@@ -93,8 +93,11 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     };
     let endpoints = check.endpoints();
     endpoints.print_unknown_addresses();
-    for problem in endpoints.problems.iter().filter(|problem| !reason.contains(*problem)) {
-        output::print_notice(&format!("leasehold: {problem}"));
+    // If clients reach only this node, the reason already lists the problems.
+    if check.only_reachable_node().is_none() {
+        for problem in &endpoints.problems {
+            output::print_notice(&format!("leasehold: {problem}"));
+        }
     }
     match args.output.output {
         Format::Json => output::print_json(&CanStopJson { can_stop: verdict == Verdict::Safe, reason: &reason })?,

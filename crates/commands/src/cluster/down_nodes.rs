@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_client::{ClientOptions, NodeStatus, StatusResponse, cluster_status};
+use leasehold_client::{ClientOptions, Error, NodeStatus, StatusResponse, cluster_status};
 use leasehold_command_io::output::sanitize;
 
 /// The result is only a hint, so a frozen node must not delay the verdict for long.
@@ -32,7 +32,8 @@ async fn probe_node(options: &ClientOptions, node: &NodeStatus) -> String {
             "" => "is running, and reports no problem".to_owned(),
             problem => format!("is running, and reports: {problem}"),
         },
-        Err(error) => format!("at {}", error.to_string().trim_start_matches("unavailable: ")),
+        Err(Error::Unavailable { message }) => format!("at {message}"),
+        Err(error) => format!("at {error}"),
     };
     sanitize(&format!("node {} {text}", node.id))
 }

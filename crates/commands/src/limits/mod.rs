@@ -135,7 +135,9 @@ pub(super) async fn set(args: LimitsSetArgs) -> Result<Exit, Failure> {
     let changes = args.changes.iter().map(|change| text::parse_change(change, &known));
     let changes: Vec<LimitChange> = changes.collect::<Result<_, String>>().map_err(Failure::usage)?;
     let changed = match leasehold_client::set_limits(&options, namespace, changes).await {
-        Err(Error::InvalidArgument { message, .. }) => return Err(Failure::usage(humanize_error(&message, &known))),
+        Err(Error::InvalidArgument { field, message }) => {
+            return Err(Failure::usage(humanize_error(&field, &message, &known)));
+        }
         result => diagnose(&options, result).await?.limits,
     };
     if namespace.is_none() && settings::read_env_var(NAMESPACE_VARIABLE).is_ok_and(|name| name.is_some()) {

@@ -2,6 +2,7 @@
 
 use leasehold_client::{LimitChange, LimitInfo, LimitUnit};
 use leasehold_command_io::args::{nearest_by_name, parse_duration};
+use leasehold_command_io::exit::without_field;
 use leasehold_command_io::output::format_duration_ms;
 use leasehold_platform::settings;
 
@@ -125,10 +126,10 @@ fn with_thousands_separators(value: u64) -> String {
     text
 }
 
-/// Rewrites a server error that starts with a limit name to use the CLI's names and units.
-pub(super) fn humanize_error(message: &str, limits: &[LimitInfo]) -> String {
-    let found = limits.iter().find_map(|info| Some((info, message.strip_prefix(&info.name)?.strip_prefix(": ")?)));
-    let Some((info, problem)) = found else { return message.to_owned() };
+/// Rewrites a server error whose field is a limit to use the CLI's names and units.
+pub(super) fn humanize_error(field: &str, message: &str, limits: &[LimitInfo]) -> String {
+    let Some(info) = limits.iter().find(|info| info.name == field) else { return message.to_owned() };
+    let problem = without_field(field, message);
     let word = |word: &str| {
         let number = word.trim_end_matches([':', ',', ';']);
         match number.parse() {
@@ -216,10 +217,10 @@ mod tests {
 
     #[test]
     fn server_errors_use_cli_names_and_units() {
-        let humanize = |message| humanize_error(message, &known_limits());
+        let humanize = |field, message| humanize_error(field, message, &known_limits());
         let ttl = "ttl_ms_max: 5000 is below the lowest of 30000: clients ask for this one";
-        assert_eq!(humanize(ttl), "ttl-max: 5s is below the lowest of 30s: clients ask for this one");
-        assert_eq!(humanize("leases_max: 9000000 is above"), "leases-max: 9,000,000 is above");
-        assert_eq!(humanize("namespace: must not be empty"), "namespace: must not be empty");
+        assert_eq!(humanize("ttl_ms_max", ttl), "ttl-max: 5s is below the lowest of 30s: clients ask for this one");
+        assert_eq!(humanize("leases_max", "leases_max: 9000000 is above"), "leases-max: 9,000,000 is above");
+        assert_eq!(humanize("namespace", "namespace: must not be empty"), "namespace: must not be empty");
     }
 }
