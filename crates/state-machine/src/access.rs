@@ -276,21 +276,31 @@ pub struct Denial {
     pub lock: Option<String>,
 }
 
+impl Denial {
+    /// Describes what the principal lacks, without a remedy. Returns `None` unless the reason is a missing role.
+    #[must_use]
+    pub fn describe_missing_role(&self) -> Option<String> {
+        const PATTERNS_SHOWN_MAX: usize = 5;
+        let DenialReason::MissingRole { needed, namespace, name } = &self.reason else { return None };
+        let allowed = &self.allowed_namespaces;
+        if allowed.is_empty() {
+            return Some(format!("{name} does not have the role {needed} in namespace {namespace}"));
+        }
+        let shown = allowed[..allowed.len().min(PATTERNS_SHOWN_MAX)].join(", ");
+        let more = if allowed.len() > PATTERNS_SHOWN_MAX { " and others" } else { "" };
+        Some(format!("{name} has no access to namespace {namespace}, only to {shown}{more}"))
+    }
+}
+
 impl fmt::Display for Denial {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const PATTERNS_SHOWN_MAX: usize = 5;
-        let allowed = &self.allowed_namespaces;
-        match &self.reason {
-            DenialReason::MissingRole { namespace, name, .. } if !allowed.is_empty() => {
-                let shown = allowed[..allowed.len().min(PATTERNS_SHOWN_MAX)].join(", ");
-                let more = if allowed.len() > PATTERNS_SHOWN_MAX { " and others" } else { "" };
-                write!(
-                    f,
-                    "{name} has no access to namespace {namespace}, only to {shown}{more}: set the namespace with \
-                     --namespace or LEASEHOLD_NAMESPACE, or with `namespace` in the request or the Dapr store"
-                )
-            }
-            reason => fmt::Display::fmt(reason, f),
+        match self.describe_missing_role() {
+            Some(cause) if !self.allowed_namespaces.is_empty() => write!(
+                f,
+                "{cause}: set the namespace with --namespace or LEASEHOLD_NAMESPACE, or with `namespace` in the request \
+                 or the Dapr store"
+            ),
+            _ => fmt::Display::fmt(&self.reason, f),
         }
     }
 }

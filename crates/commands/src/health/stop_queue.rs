@@ -36,10 +36,6 @@ pub(super) enum QueueError {
 impl From<Error> for QueueError {
     fn from(error: Error) -> Self {
         match error {
-            // The node's remedy, after the colon, can be another namespace, but the queue has a fixed one.
-            Error::Refused { reason, message, .. } if reason == "ACCESS_DENIED" => {
-                Self::Rejected(message.split_once(": ").map_or(&*message, |(cause, _remedy)| cause).to_owned())
-            }
             Error::Refused { .. } | Error::InvalidArgument { .. } => Self::Rejected(error.to_string()),
             _ => Self::Unavailable(error.to_string()),
         }

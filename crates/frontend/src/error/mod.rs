@@ -6,6 +6,7 @@ pub(crate) mod status;
 use std::time::Duration;
 
 use leasehold_consensus::{InitError, RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
+use leasehold_proto::stop_queue;
 use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Outcome, Rejection, Revision};
 
 pub(crate) type CallResult<T> = Result<T, CallError>;
@@ -262,14 +263,19 @@ fn format_revision(revision: &Revision) -> String {
     }
 }
 
-/// The state machine's text for a missing secret also covers a cluster without one, which has its own error here.
 fn describe_denial(denial: &Denial) -> String {
-    if denial.reason == DenialReason::SecretRequired {
-        "this operation requires the cluster secret: pass the nodes' secret file with --secret-file, or a node's \
-         certificate with --tls-cert and --tls-key"
-            .to_owned()
-    } else {
-        denial.to_string()
+    match &denial.reason {
+        // The state machine's text also covers a cluster without a secret, which has its own error here.
+        DenialReason::SecretRequired => {
+            "this operation requires the cluster secret: pass the nodes' secret file with --secret-file, or a node's \
+             certificate with --tls-cert and --tls-key"
+                .to_owned()
+        }
+        // The usual remedy can be another namespace, but `cluster can-stop` has a fixed one. It adds its own remedy.
+        DenialReason::MissingRole { namespace, .. } if namespace == stop_queue::NAMESPACE => {
+            denial.describe_missing_role().unwrap_or_default()
+        }
+        _ => denial.to_string(),
     }
 }
 
