@@ -29,6 +29,7 @@ pub use self::dial::{Dial, Dialer};
 pub use self::gate::Gate;
 use self::port::LazySocket;
 pub use self::port::{Peek, PlaintextMode, Socket, TlsPolicy, TlsPort, TlsStatus};
+pub use self::tls_dial::is_certificate_rejected;
 use crate::names::is_localhost;
 
 /// The delay after a failed accept. If the process is out of file descriptors, an immediate retry would fail too.

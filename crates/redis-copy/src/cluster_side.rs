@@ -7,9 +7,13 @@ use leasehold_connection::connectivity;
 use leasehold_redis::names;
 
 use super::selection::{PROBE_PREFIX, Selection};
-use super::server::Server;
+use super::server::{Command, Server};
 use super::snapshot::{Lock, Snapshot};
 use super::write::{self, Target};
+
+/// The error code of a namespace that is closed to Redis clients. A node that is stopping sends it too, but only for
+/// Redisson's scripts.
+const CLOSED_NAMESPACE_CODE: &str = "TRYAGAIN";
 
 #[derive(Debug)]
 pub(super) struct Limits {
@@ -59,11 +63,11 @@ impl ClusterSide {
              application's credential and database"
         );
         let elsewhere = port.failure(Exit::Usage, problem);
-        let (probe, mut target) = ([write::probe_lock(None)], Target::Cluster(port.clone().into()));
-        match write::put(&mut target, &probe).await {
-            // The record of its namespace would have let the probe in.
-            Err(failure) if failure.message.contains("is closed to Redis clients") => return Err(elsewhere),
-            put => put?,
+        let probe = [write::probe_lock(None)];
+        let mut target = Target::Cluster(port.clone().into());
+        if let Err(error) = port.connect().await?.try_call(write::put_command(&probe[0])).await? {
+            // The port's namespace is closed. Had it been the one at --endpoints, its record would have let the probe in.
+            return Err(if error.code == CLOSED_NAMESPACE_CODE { elsewhere } else { error.failure });
         }
         let lock = self.client.get(&String::from_utf8_lossy(&probe[0].0)).await?;
         write::remove(&mut target, &probe).await?;
@@ -77,14 +81,18 @@ impl ClusterSide {
         if self.ttl_by_policy.is_none() {
             let probe = [write::probe_lock(None)];
             let [(key, lock)] = &probe;
-            match port.connect().await?.call(vec!["SETNX".into(), key.clone(), lock.owner.clone()]).await {
-                Err(failure) if failure.message.contains("set-without-ttl") => return Ok(None),
-                acquired => drop(acquired?),
+            let mut target = Target::Cluster(port.clone().into());
+            let without_ttl: Command = vec!["SETNX".into(), key.clone(), lock.owner.clone()];
+            let is_acquired = port.connect().await?.try_call(without_ttl).await?.is_ok();
+            if is_acquired {
+                let holders = self.client.get(&String::from_utf8_lossy(key)).await?.holders;
+                self.ttl_by_policy =
+                    holders.first().map(|holder| (holder.held_ms + holder.left_ms).min(self.limits.ttl_ms_max));
+            } else {
+                // The policy's error has the same code as an outage. Only an outage also rejects the lock with a TTL.
+                write::put(&mut target, &probe).await?;
             }
-            let holders = self.client.get(&String::from_utf8_lossy(key)).await?.holders;
-            self.ttl_by_policy =
-                holders.first().map(|holder| (holder.held_ms + holder.left_ms).min(self.limits.ttl_ms_max));
-            write::remove(&mut Target::Cluster(port.clone().into()), &probe).await?;
+            write::remove(&mut target, &probe).await?;
         }
         Ok(self.ttl_by_policy)
     }

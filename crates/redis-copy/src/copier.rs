@@ -41,11 +41,13 @@ pub(super) struct Copier<'a> {
 }
 
 impl<'a> Copier<'a> {
-    pub(super) async fn connect(args: &'a CopyArgs, mut redis: Server, to: Side) -> Result<Self, Failure> {
+    pub(super) async fn connect(args: &'a CopyArgs, redis: Server, to: Side) -> Result<Self, Failure> {
         let (mut selection, node) = (args.selection()?, args.cluster_server()?);
         let controls_redis = !args.cut_manually && !args.dry_run;
-        redis.client_name = controls_redis.then(|| COPY_CLIENT_NAME.to_owned());
-        let mut redis = redis_side::connect(&redis).await.map_err(advise_manual_cut)?;
+        let mut redis = redis_side::connect(&redis).await?;
+        if controls_redis {
+            redis.set_name(COPY_CLIENT_NAME).await.map_err(advise_manual_cut)?;
+        }
         let (lock_user, redis_clients) = inspect_redis(&mut redis, args).await?;
         let mut node = node_clients::connect(&node).await?;
         let cluster = ClusterSide::connect(&args.client).await.map_err(|failure| match failure.exit {
@@ -215,8 +217,7 @@ async fn inspect_redis(
     }
 }
 
-/// Managed services block `ACL` or `CLIENT`.
+/// Adds the advice if Redis has rejected an `ACL` or `CLIENT` command, which managed services block.
 fn advise_manual_cut(failure: Failure) -> Failure {
-    let is_blocked = ["ACL failed", "CLIENT failed"].iter().any(|text| failure.message.contains(text));
-    if is_blocked { with_advice(failure, MANUAL_CUT_ADVICE) } else { failure }
+    if failure.exit == Exit::Rejected { with_advice(failure, MANUAL_CUT_ADVICE) } else { failure }
 }

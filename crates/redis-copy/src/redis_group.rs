@@ -202,7 +202,9 @@ impl SafeModules {
 
 async fn save_users(redis: &mut Connection, modules: &mut SafeModules) -> Result<(), Failure> {
     let saved = match redis.call(command(&["ACL", "SAVE"])).await {
-        // If there is an ACL file, the config file cannot hold users.
+        // If there is an ACL file, the config file cannot hold users. Only the text shows that there is none: a file that
+        // cannot be written has the code `ERR` too, and the documented permissions do not include `CONFIG GET`. With any
+        // other text, the command fails.
         Err(failure) if failure.message.contains("not configured to use an ACL file") => {
             if let Some(module) = modules.find_other(redis).await? {
                 let problem = format!(

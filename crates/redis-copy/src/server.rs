@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures_util::future::try_join_all;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{format_duration, sanitize};
-use leasehold_platform::net::{ByteStream, Dialer};
+use leasehold_platform::net::{ByteStream, Dialer, is_certificate_rejected};
 use leasehold_redis::{Protocol, Reply};
 use redis_protocol::resp2::decode::decode_bytes_mut;
 pub(super) use redis_protocol::resp2::types::BytesFrame as Frame;
@@ -75,7 +75,7 @@ impl Server {
             connection.call(command(&["SELECT", &database.to_string()])).await?;
         }
         if let Some(name) = &self.client_name {
-            connection.call(command(&["CLIENT", "SETNAME", name])).await?;
+            connection.set_name(name).await?;
         }
         Ok(connection)
     }
@@ -94,16 +94,24 @@ impl Server {
     async fn with_timeout<T>(&self, operation: impl Future<Output = std::io::Result<T>>) -> Result<T, Failure> {
         let problem = match tokio::time::timeout(self.timeout, operation).await {
             Ok(Ok(value)) => return Ok(value),
+            // Its message already has the remedy.
+            Ok(Err(error)) if is_certificate_rejected(&error) => return Err(self.failure(Exit::Unavailable, error)),
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no response within {}", format_duration(self.timeout)),
         };
         let advice = match self.flag {
-            _ if problem.contains(": check --") => "",
             "--redis" if self.url.is_tls => ": check the port, that it uses TLS, and whether it needs --redis-tls-cert",
             _ => ": check the port, that it is running, and whether it uses TLS",
         };
         Err(self.failure(Exit::Unavailable, format!("{problem}{advice}")))
     }
+}
+
+/// A server's error reply to a command.
+pub(super) struct ErrorReply {
+    /// The first word of the reply, such as `ERR` or `NOAUTH`.
+    pub(super) code: String,
+    pub(super) failure: Failure,
 }
 
 pub(super) struct Connection {
@@ -117,6 +125,20 @@ impl Connection {
         Ok(self.pipeline(&[command]).await?.remove(0))
     }
 
+    /// Like [`Self::call`], for a caller that needs the code of an error reply.
+    pub(super) async fn try_call(&mut self, command: Command) -> Result<Result<Frame, ErrorReply>, Failure> {
+        self.send(std::slice::from_ref(&command)).await?;
+        let reply = self.read_reply().await?;
+        Ok(self.check_reply(&command, reply))
+    }
+
+    /// Names this connection, and those that are later opened from its `server`.
+    pub(super) async fn set_name(&mut self, name: &str) -> Result<(), Failure> {
+        self.call(command(&["CLIENT", "SETNAME", name])).await?;
+        self.server.client_name = Some(name.to_owned());
+        Ok(())
+    }
+
     /// Runs a command that returns a string.
     pub(super) async fn text(&mut self, words: &[&str]) -> Result<String, Failure> {
         match self.call(command(words)).await? {
@@ -125,22 +147,27 @@ impl Connection {
         }
     }
 
-    /// Fails at the first error reply.
+    /// Fails at the first error reply, with [`Exit::Rejected`]. Every other failure is [`Exit::Unavailable`].
     pub(super) async fn pipeline(&mut self, commands: &[Command]) -> Result<Vec<Frame>, Failure> {
         let mut replies = Vec::with_capacity(commands.len());
         for batch in commands.chunks(BATCH_SIZE) {
             self.send(batch).await?;
             for command in batch {
-                match self.read_reply().await? {
-                    Frame::Error(error) => {
-                        let problem = format!("{} failed: {error}", command[0].escape_ascii());
-                        return Err(self.server.failure(Exit::Rejected, problem));
-                    }
-                    reply => replies.push(reply),
-                }
+                let reply = self.read_reply().await?;
+                replies.push(self.check_reply(command, reply).map_err(|error| error.failure)?);
             }
         }
         Ok(replies)
+    }
+
+    fn check_reply(&self, command: &[Bytes], reply: Frame) -> Result<Frame, ErrorReply> {
+        let error = match reply {
+            Frame::Error(error) => error,
+            reply => return Ok(reply),
+        };
+        let code = error.split(' ').next().unwrap_or_default().to_owned();
+        let problem = format!("{} failed: {error}", command[0].escape_ascii());
+        Err(ErrorReply { code, failure: self.server.failure(Exit::Rejected, problem) })
     }
 
     /// Sends commands without reading their replies.

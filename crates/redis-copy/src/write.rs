@@ -56,14 +56,16 @@ pub(super) fn probe_lock(hold_count: Option<i64>) -> (Bytes, Lock) {
     (key.into(), Lock { owner: "leasehold".into(), hold_count, remaining_ms: PROBE_TTL_MS, ..Lock::default() })
 }
 
+/// Returns the command that acquires a lock, or extends it if its owner already holds it.
+pub(super) fn put_command((key, lock): &(Bytes, Lock)) -> Command {
+    let script = if lock.hold_count.is_some() { PUT_HASH } else { PUT_STRING };
+    let args = [lock.owner.clone(), to_arg(lock.remaining_ms), to_arg(lock.hold_count.unwrap_or_default())];
+    eval(script, std::slice::from_ref(key), &args)
+}
+
 /// Acquires each lock, or extends it if its owner already holds it.
 pub(super) async fn put(target: &mut Target<'_>, locks: &[(Bytes, Lock)]) -> Result<(), Failure> {
-    let to_command = |(key, lock): &(Bytes, Lock)| {
-        let script = if lock.hold_count.is_some() { PUT_HASH } else { PUT_STRING };
-        let args = [lock.owner.clone(), to_arg(lock.remaining_ms), to_arg(lock.hold_count.unwrap_or_default())];
-        eval(script, std::slice::from_ref(key), &args)
-    };
-    let replies = target.run_all(&locks.iter().map(to_command).collect::<Vec<_>>()).await?;
+    let replies = target.run_all(&locks.iter().map(put_command).collect::<Vec<_>>()).await?;
     let Some(((key, _), _)) = locks.iter().zip(replies).find(|(_, reply)| *reply != Frame::Integer(1)) else {
         return Ok(());
     };

@@ -1,5 +1,6 @@
 //! Outgoing TLS connections.
 
+use std::fmt;
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -258,7 +259,42 @@ fn explain_handshake_error(error: io::Error) -> io::Error {
 /// Replaces the message of a TLS error with a readable one. Other errors are returned unchanged.
 fn reword_tls_error(error: io::Error) -> io::Error {
     match as_tls_error(&error) {
-        Some(cause) => io::Error::new(error.kind(), describe_tls_error(cause)),
+        Some(cause) => io::Error::new(error.kind(), RewordedTlsError(cause.clone())),
         None => error,
+    }
+}
+
+/// A TLS error with a readable message. It reports no source, because callers show the last error of the chain.
+#[derive(Debug)]
+struct RewordedTlsError(rustls::Error);
+
+impl fmt::Display for RewordedTlsError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&describe_tls_error(&self.0))
+    }
+}
+
+impl std::error::Error for RewordedTlsError {}
+
+/// Returns whether a dial failed because one of this crate's verifiers rejected the server's certificate. They report
+/// that as `General`, with a message that includes the remedy.
+#[must_use]
+pub fn is_certificate_rejected(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref::<RewordedTlsError>());
+    matches!(cause, Some(RewordedTlsError(rustls::Error::General(_))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rejected_certificate_is_recognized_after_its_error_is_reworded() {
+        let explain = |error: rustls::Error| explain_handshake_error(io::Error::new(ErrorKind::InvalidData, error));
+        let rejected = explain(rustls::Error::General("unknown issuer".to_owned()));
+        assert!(is_certificate_rejected(&rejected));
+        assert_eq!(rejected.to_string(), "unknown issuer");
+        let alert = explain(rustls::Error::AlertReceived(rustls::AlertDescription::CertificateRequired));
+        assert!(!is_certificate_rejected(&alert));
     }
 }
