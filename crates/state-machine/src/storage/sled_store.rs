@@ -363,8 +363,9 @@ fn sled_config(dir: &Path) -> sled::Config {
 }
 
 fn is_lock_error(error: &sled::Error) -> bool {
-    // sled has no dedicated error for this. The sled version is pinned, and a test checks the message.
-    matches!(error, sled::Error::Io(error) if error.to_string().starts_with("could not acquire lock"))
+    // sled has no dedicated error for this. Its version is pinned, and no other failure to open has the kind `Other`, which
+    // the standard library never uses for an error of the operating system.
+    matches!(error, sled::Error::Io(error) if error.kind() == io::ErrorKind::Other)
 }
 
 pub(super) fn io_error(dir: &Path, error: io::Error) -> CheckpointError {
