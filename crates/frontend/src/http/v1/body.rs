@@ -42,11 +42,38 @@ pub(super) fn parse(body: &[u8]) -> Result<JsonFields, HttpError> {
     match serde_json::from_str(&text) {
         Ok(Value::Object(object)) => Ok(JsonFields::new(String::new(), object)),
         Ok(other) => Err(HttpError::InvalidJson(format!("it is {}", describe_type(&other)))),
-        // Only the text distinguishes serde_json's errors. Its two errors for an unpaired surrogate have these words.
-        Err(error) if error.to_string().contains("hex escape") => {
+        // serde_json stops at the first fault, so a lone surrogate in what it has read is that fault.
+        Err(error) if error.is_syntax() && has_lone_surrogate(bytes_read(&text, &error)) => {
             Err(HttpError::LoneSurrogate { line: error.line(), column: error.column() })
         }
         Err(error) => Err(HttpError::InvalidJson(error.to_string())),
+    }
+}
+
+/// Returns the start of `text` up to the position of `error`.
+fn bytes_read<'a>(text: &'a str, error: &serde_json::Error) -> &'a [u8] {
+    let earlier_lines = text.split_inclusive('\n').take(error.line().saturating_sub(1));
+    let end = earlier_lines.map(str::len).sum::<usize>() + error.column();
+    &text.as_bytes()[..end.min(text.len())]
+}
+
+/// Returns whether a `\u` escape in `json` is half of a UTF-16 surrogate pair, without the other half next to it.
+fn has_lone_surrogate(mut json: &[u8]) -> bool {
+    // The code unit of each `\u` escape, and 0 for anything else.
+    let mut units: Vec<u16> = Vec::new();
+    loop {
+        let mut unit = [0; 2];
+        json = match json {
+            [] => return String::from_utf16(&units).is_err(),
+            [b'\\', b'u', a, b, c, d, rest @ ..] => {
+                if hex::decode_to_slice([*a, *b, *c, *d], &mut unit).is_err() {
+                    unit = [0; 2];
+                }
+                rest
+            }
+            [b'\\', _, rest @ ..] | [_, rest @ ..] => rest,
+        };
+        units.push(u16::from_be_bytes(unit));
     }
 }
 
@@ -82,6 +109,10 @@ mod tests {
             (br#"{"a": "\ud83d\u0041"}"#, "half of a UTF-16 surrogate pair"),
             (br#"{"a": "\ude00"}"#, "half of a UTF-16 surrogate pair"),
             (br#"{"a": "\uzzzz"}"#, "not a JSON object: invalid escape"),
+            (b"{\n\"a\": \"\\ud83d\"}", "half of a UTF-16 surrogate pair, at line 2"),
+            (br#"{"a": "\ud83d\ude00", }"#, "not a JSON object: trailing comma"),
+            (br#"{"a": "\\ud83d", }"#, "not a JSON object: trailing comma"),
+            (br#"{"a" "\ud83d"}"#, "not a JSON object: expected `:`"),
         ] {
             let error = parse(body).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");
