@@ -56,7 +56,8 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
     let mut check = StopCheck::new(options.clone(), args.node, !wait.is_zero());
     let (start, mut stalled_since, mut printed) = (clock.now(), None, String::new());
     let mut is_first_check = true;
-    tokio::try_join!(check_one_cluster(&options), check.probe_endpoints())?;
+    let responses = check_one_cluster(&options).await?;
+    Box::pin(check.probe_endpoints(&responses)).await?;
     let (verdict, reason) = loop {
         let (verdict, reason) = match Box::pin(check.run()).await {
             Ok(checked) => checked,
@@ -86,9 +87,9 @@ pub(crate) async fn run(args: CanStopArgs) -> Result<Exit, Failure> {
         tokio::time::sleep(POLL_INTERVAL).await;
         // Trying the addresses can take seconds, so it comes before a check, and never after an approval.
         // An address that was down until now may belong to another cluster, which must not approve the stop.
-        check_one_cluster(&options).await?;
+        let responses = check_one_cluster(&options).await?;
         if check.only_reachable_node().is_some() {
-            Box::pin(check.probe_endpoints()).await?;
+            Box::pin(check.probe_endpoints(&responses)).await?;
         }
     };
     let endpoints = check.endpoints();

@@ -40,7 +40,7 @@ pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
     let start = clock.now();
     let (report, endpoints, status) = loop {
         let (compared, fetched) = tokio::join!(check_one_cluster(&options), fetch_status(&options));
-        compared?;
+        let responses = compared?;
         let (mut report, status) = match fetched {
             Ok(status) => (HealthReport::from_status(&status), Some(status)),
             Err(error) => (HealthReport::unavailable(explain_outage(&options, error).await?), None),
@@ -49,7 +49,7 @@ pub(crate) async fn run(args: HealthArgs) -> Result<Exit, Failure> {
         if let Some(status) = status.as_ref().filter(|_| report.exit != Exit::Unavailable) {
             let others = down_nodes::without_down_nodes(&options, status);
             let (checked, mut problems) =
-                tokio::join!(EndpointCheck::run(&others), ClosedNamespace::find_problems(&options, status));
+                tokio::join!(EndpointCheck::run(&others, &responses), ClosedNamespace::find_problems(&options, status));
             endpoints = checked?;
             problems.extend_from_slice(&endpoints.problems);
             report = report.with_problems(&problems);

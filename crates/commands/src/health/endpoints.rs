@@ -24,13 +24,14 @@ pub struct EndpointCheck {
 }
 
 impl EndpointCheck {
-    /// Fails if the responses are from different clusters, including those that come too late for `check_one_cluster`.
-    pub async fn run(options: &ClientOptions) -> Result<Self, Failure> {
+    /// `known` is the result of `check_one_cluster`, whose addresses are not queried again. Fails if the responses are
+    /// from different clusters, including those that came too late for that check.
+    pub async fn run(options: &ClientOptions, known: &[(String, StatusResponse)]) -> Result<Self, Failure> {
         let mut check = Self::default();
         if options.endpoints.len() < 2 {
             return Ok(check);
         }
-        let responses = join_all(options.endpoints.iter().map(|address| query(options, address))).await;
+        let responses = join_all(options.endpoints.iter().map(|address| query(options, address, known))).await;
         let addresses = options.endpoints.iter().map(String::as_str);
         let statuses = addresses.zip(&responses).filter_map(|(address, status)| Some((address, status.as_ref().ok()?)));
         compare_clusters(statuses.collect())?;
@@ -71,7 +72,15 @@ impl EndpointCheck {
 }
 
 /// Tries twice, because a busy node may miss one timeout.
-async fn query(options: &ClientOptions, address: &str) -> Result<StatusResponse, DetailedError> {
+async fn query(
+    options: &ClientOptions,
+    address: &str,
+    known: &[(String, StatusResponse)],
+) -> Result<StatusResponse, DetailedError> {
+    // A host name with several IP addresses is known only under each of them. It is queried by name, as clients do.
+    if let Some((_, status)) = known.iter().find(|(name, _)| name == address) {
+        return Ok(status.clone());
+    }
     let options = ClientOptions { endpoints: vec![address.to_owned()], ..options.clone() };
     match cluster_status_detailed(&options).await {
         Ok(status) => Ok(status),
@@ -87,4 +96,20 @@ async fn find_node<'a>(nodes: &'a [NodeStatus], address: &str) -> Option<&'a Nod
     let resolved = join_all(nodes.iter().map(|node| names::resolve(&node.address))).await;
     let mut resolved = nodes.iter().zip(resolved);
     resolved.find(|(_, found)| found.iter().flatten().any(|found| wanted.contains(found))).map(|(node, _)| node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn addresses_that_have_responded_are_not_queried_again() {
+        // These options cannot connect, so a query would fail.
+        let mut options = ClientOptions::new(["127.0.0.1:1", "127.0.0.1:2"]);
+        options.dialer = options.dialer.unusable("no connections in this test".to_owned());
+        let response =
+            |node_id: u64| (format!("127.0.0.1:{node_id}"), StatusResponse { node_id, ..Default::default() });
+        let check = EndpointCheck::run(&options, &[response(1), response(2)]).await.unwrap();
+        assert_eq!(check.responding, BTreeSet::from([1, 2]));
+    }
 }

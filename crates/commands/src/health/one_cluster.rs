@@ -29,7 +29,10 @@ struct Target {
 }
 
 /// Queries every address, and fails if two respond for different clusters. An address that does not respond passes.
-pub(crate) fn check_one_cluster(options: &ClientOptions) -> BoxFuture<'_, Result<(), Failure>> {
+/// Returns the responses, each with the name of its target.
+pub(crate) fn check_one_cluster(
+    options: &ClientOptions,
+) -> BoxFuture<'_, Result<Vec<(String, StatusResponse)>, Failure>> {
     Box::pin(async move {
         let endpoints = options.endpoints.iter().map(|address| {
             let queries = find_targets(options, address).map(|targets| {
@@ -39,10 +42,11 @@ pub(crate) fn check_one_cluster(options: &ClientOptions) -> BoxFuture<'_, Result
             queries.flatten_stream().boxed()
         });
         let mut pending = stream::select_all(endpoints).filter_map(ready);
-        let Some(first) = pending.next().await else { return Ok(()) };
+        let Some(first) = pending.next().await else { return Ok(Vec::new()) };
         let mut responses: Vec<_> = pending.take_until(sleep(RESPONSE_WINDOW)).collect().await;
         responses.push(first);
-        compare_clusters(responses.iter().map(|(name, status)| (name.as_str(), status)).collect())
+        compare_clusters(responses.iter().map(|(name, status)| (name.as_str(), status)).collect())?;
+        Ok(responses)
     })
 }
 

@@ -42,9 +42,10 @@ impl StopCheck {
         Self { options, node, reserves, queue, queue_rejection: None, cut_off_since: None, endpoints }
     }
 
-    /// Tries every address in the options. From then on, the node cannot stop while clients reach no other.
-    pub async fn probe_endpoints(&mut self) -> Result<(), Failure> {
-        self.endpoints = EndpointCheck::run(&self.options).await?;
+    /// Tries every address in the options that is not in `known`. From then on, the node cannot stop while clients reach
+    /// no other.
+    pub async fn probe_endpoints(&mut self, known: &[(String, StatusResponse)]) -> Result<(), Failure> {
+        self.endpoints = EndpointCheck::run(&self.options, known).await?;
         Ok(())
     }
 
