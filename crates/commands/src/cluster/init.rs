@@ -6,7 +6,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use leasehold_client::clock::Clock;
-use leasehold_client::{EndpointErrorKind, InitResponse, RestoreRequest, init_cluster_detailed};
+use leasehold_client::{
+    ClientOptions, DetailedError, EndpointErrorKind, InitResponse, RestoreRequest, cluster_status,
+    init_cluster_detailed,
+};
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
@@ -103,7 +106,7 @@ async fn send_until_available(
         };
         let misconfigured = detailed.endpoints_with(EndpointErrorKind::Misconfigured);
         let is_permanent = misconfigured.len() == options.endpoints.len();
-        let failure = diagnose_error(&options, detailed.error).await;
+        let failure = Box::pin(explain_failure(&options, restore, detailed)).await;
         if failure.exit != Exit::Unavailable || is_permanent || clock.now().since(start) >= wait {
             return Err(failure);
         }
@@ -112,6 +115,29 @@ async fn send_until_available(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// A node that restores a backup waits some seconds for each old node that is frozen, or whose host is down. If the call
+/// times out meanwhile, the client's error suggests that the new node is stopped. A status call shows whether it is.
+async fn explain_failure(
+    options: &ClientOptions,
+    restore: Option<&RestoreRequest>,
+    detailed: DetailedError,
+) -> Failure {
+    let has_backup = restore.is_some_and(|restore| restore.backup.is_some());
+    let timed_out = detailed.endpoints_with(EndpointErrorKind::NoResponse);
+    if has_backup && !timed_out.is_empty() {
+        let probe = ClientOptions { endpoints: timed_out, ..options.clone() };
+        if let Ok(status) = cluster_status(&probe).await {
+            return Failure::unavailable(format!(
+                "node {} is running, but has not finished the restore within {:?}: it first checks that the nodes in the \
+                 backup have stopped, which takes longer if one is frozen or its host is down. Repeat the command with a \
+                 longer --timeout",
+                status.node_id, options.call_timeout
+            ));
+        }
+    }
+    diagnose_error(options, detailed.error).await
 }
 
 fn read_backup(path: &Path) -> Result<String, Failure> {

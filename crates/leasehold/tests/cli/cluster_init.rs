@@ -138,6 +138,23 @@ fn restore_is_rejected_while_the_old_node_is_frozen() {
 }
 
 #[test]
+fn restore_that_times_out_on_an_old_address_does_not_blame_the_new_node() {
+    let mut lost = Cluster::start();
+    let backup = Backup::parse(&lost.run(["cluster", "backup"]).stdout).unwrap();
+    assert_eq!(lost.stop_first_node(), 0);
+    // The kernel accepts connections for a frozen node, as it does for this listener.
+    let frozen = TcpListener::bind("127.0.0.1:0").unwrap();
+    let other_addresses = vec![frozen.local_addr().unwrap().to_string()];
+    let file = save(&lost, "backup", &Backup { other_addresses, ..backup }.to_text());
+    let new = start_empty_node(None);
+    // On a busy machine, the status call can time out as well.
+    eventually("the cause of the timeout", || {
+        let failed = new.run(["cluster", "init", "--from", &file, "--timeout", "1s"]);
+        failed.code == 69 && failed.stderr.contains("node 1 is running, but has not finished the restore within 1s")
+    });
+}
+
+#[test]
 fn restore_names_every_other_service_at_an_old_address_but_accepts_other_clusters() {
     let (_file, secret) = generate_secret_file();
     let mut lost = Cluster::start();
