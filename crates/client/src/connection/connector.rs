@@ -8,6 +8,7 @@ use leasehold_proto::v1::Operation;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::Moment;
 use crate::connection::backoff::Backoff;
 use crate::connection::endpoint_error::EndpointError;
 use crate::connection::endpoint_table::EndpointId;
@@ -24,6 +25,21 @@ const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 pub(super) const OTHER_CLUSTER_MESSAGE: &str = "the node belongs to another cluster";
 
 pub(super) type OpenResult = Result<(InboundStream, AuthChannel), EndpointError>;
+
+/// One kind of endpoint: listed, pinned or discovered. The kinds differ in how they dial, and in how they check that
+/// the node belongs to the client's cluster.
+pub(super) trait StreamOpener {
+    /// Opens a stream that sends `operations`.
+    fn open_stream(&self, operations: mpsc::Receiver<Operation>) -> impl Future<Output = OpenResult> + Send;
+}
+
+/// Why an endpoint no longer has a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Disconnect {
+    /// A stream was open, and has broken or was closed.
+    StreamEnded,
+    CannotOpen,
+}
 
 /// What the tasks of a `Connection` share. Unlike the `Connection`, it does not keep the client running.
 pub(super) struct Connector {
@@ -42,73 +58,107 @@ impl Connector {
         });
     }
 
+    /// Provides an endpoint with a stream, and replaces that stream whenever a failed request takes it out of use.
+    /// Returns once the endpoint has no stream. The caller decides whether and when to connect again.
+    pub(super) async fn run_streams(&self, id: EndpointId, opener: &impl StreamOpener) -> Disconnect {
+        let address = self.endpoints.read(|table| table.address(id));
+        loop {
+            let (new_stream, operations) = Stream::new(id, address.clone(), self.options.observer.clone());
+            let dialed_at = self.options.clock.now();
+            let stream = match Box::pin(opener.open_stream(operations)).await {
+                Ok((inbound, channel)) => self.start_stream(new_stream, inbound, channel, dialed_at),
+                Err(problem) => match self.fall_back_to_previous(&new_stream, problem) {
+                    Some(previous) => previous,
+                    None => return Disconnect::CannotOpen,
+                },
+            };
+            if self.endpoints.read(|table| table.is_on_demand(id)) {
+                self.close_once_idle(&stream).await;
+            } else {
+                self.wait_until_out_of_use(&stream).await;
+            }
+            if !self.endpoints.read(|table| table.is_reconnecting(id)) {
+                return Disconnect::StreamEnded;
+            }
+        }
+    }
+
+    /// Makes a stream that was just opened the one that its endpoint uses.
+    fn start_stream(
+        &self,
+        stream: Stream,
+        inbound: InboundStream,
+        channel: AuthChannel,
+        dialed_at: Moment,
+    ) -> Arc<Stream> {
+        let stream = Arc::new(stream);
+        let task = StreamTask::new(self.endpoints.clone(), stream.clone(), &self.options, dialed_at);
+        self.endpoints.update(|table, _| table.record_connected(stream.clone(), Some(channel)));
+        // A separate task, because a replaced stream still delivers its pending responses.
+        self.spawner.spawn(task.run(inbound, self.stop_token.clone()));
+        stream
+    }
+
+    /// Returns the stream that `unopened` should have replaced, if that is still open. Otherwise the endpoint is now
+    /// disconnected.
+    ///
+    /// A node may refuse new connections while it still serves the old ones. One slow request must then not cost the
+    /// client its only stream.
+    fn fall_back_to_previous(&self, unopened: &Stream, problem: EndpointError) -> Option<Arc<Stream>> {
+        tracing::debug!(endpoint = unopened.address, problem = problem.message, "cannot open a stream");
+        let previous = self.endpoints.update(|table, _| table.restore_previous(unopened.endpoint));
+        if previous.is_none() {
+            self.endpoints.update(|table, now| table.record_disconnected(unopened.endpoint, problem, now));
+        }
+        previous
+    }
+
+    /// Waits until `stream` has ended, or must be replaced.
+    async fn wait_until_out_of_use(&self, stream: &Stream) {
+        self.endpoints.wait_until(|table| !table.contains(stream)).await;
+    }
+
+    /// Like [`Self::wait_until_out_of_use`], but closes the stream once it is idle and requests use another endpoint.
+    async fn close_once_idle(&self, stream: &Stream) {
+        while with_timeout(IDLE_CHECK_INTERVAL, self.wait_until_out_of_use(stream)).await.is_none() {
+            if self.endpoints.read(|table| table.pool.current() != stream.endpoint) {
+                stream.close_if_idle();
+            }
+        }
+    }
+
     /// Keeps an endpoint from the options connected.
     pub(super) async fn maintain_stream(self: Arc<Self>, id: EndpointId) {
         let address = self.endpoints.read(|table| table.address(id));
+        let endpoint = ListedEndpoint { connector: self.clone(), address };
         let mut backoff = Backoff::new();
         loop {
-            if self.run_streams(id, false, |operations| self.open_listed(&address, operations)).await {
+            if self.run_streams(id, &endpoint).await == Disconnect::StreamEnded {
                 backoff.reset();
             }
             sleep(backoff.next_delay()).await;
         }
     }
+}
 
+struct ListedEndpoint {
+    connector: Arc<Connector>,
+    address: String,
+}
+
+impl StreamOpener for ListedEndpoint {
     /// The cached IP address of a host name may be stale, and now belong to another cluster. The client therefore
     /// accepts a different cluster only after a fresh DNS lookup.
-    async fn open_listed(&self, address: &str, operations: mpsc::Receiver<Operation>) -> OpenResult {
-        let dialer = &self.options.dialer;
-        let opened = transport::open_stream(dialer, address, self.options.connect_timeout, operations).await?;
-        if self.endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref()) {
+    async fn open_stream(&self, operations: mpsc::Receiver<Operation>) -> OpenResult {
+        let Connector { endpoints, options, .. } = &*self.connector;
+        let dialer = &options.dialer;
+        let opened = transport::open_stream(dialer, &self.address, options.connect_timeout, operations).await?;
+        if endpoints.check_or_set_cluster_id(opened.0.cluster_id.as_ref()) {
             return Ok(opened);
         }
-        let looked_up = dialer.look_up(address).await;
+        let looked_up = dialer.look_up(&self.address).await;
         looked_up.map_err(|why| EndpointError::unavailable(format!("{OTHER_CLUSTER_MESSAGE}; {why}")))?;
-        self.endpoints.clear_cluster_id();
+        endpoints.clear_cluster_id();
         Err(EndpointError::unavailable(OTHER_CLUSTER_MESSAGE))
-    }
-
-    /// Provides an endpoint with streams from `open`, until one ends or cannot be opened. Returns false in the latter
-    /// case. If `is_on_demand`, a stream also ends once it is idle and requests use another endpoint.
-    pub(super) async fn run_streams<F: Future<Output = OpenResult>>(
-        &self,
-        id: EndpointId,
-        is_on_demand: bool,
-        open: impl Fn(mpsc::Receiver<Operation>) -> F,
-    ) -> bool {
-        let Self { endpoints, options, spawner, stop_token } = self;
-        let address = endpoints.read(|table| table.address(id));
-        loop {
-            let (stream, operations) = Stream::new(id, address.clone(), options.observer.clone());
-            let started_at = options.clock.now();
-            let stream = match Box::pin(open(operations)).await {
-                Ok((inbound, channel)) => {
-                    let stream = Arc::new(stream);
-                    let task = StreamTask::new(endpoints.clone(), stream.clone(), options, started_at);
-                    endpoints.update(|table, _| table.record_connected(stream.clone(), Some(channel)));
-                    // A separate task, because a replaced stream still delivers its pending responses.
-                    spawner.spawn(task.run(inbound, stop_token.clone()));
-                    stream
-                }
-                Err(problem) => {
-                    tracing::debug!(endpoint = address, problem = problem.message, "cannot open a stream");
-                    let Some(previous) = endpoints.update(|table, _| table.restore_previous(id)) else {
-                        endpoints.update(|table, now| table.record_disconnected(id, problem, now));
-                        return false;
-                    };
-                    previous
-                }
-            };
-            let is_unused = || endpoints.wait_until(|table| !table.contains(&stream));
-            while is_on_demand && with_timeout(IDLE_CHECK_INTERVAL, is_unused()).await.is_none() {
-                if endpoints.read(|table| table.pool.current() != id) {
-                    stream.close_if_idle();
-                }
-            }
-            is_unused().await;
-            if !endpoints.read(|table| table.is_reconnecting(id)) {
-                return true;
-            }
-        }
     }
 }

@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use crate::connection::backoff::{Backoff, jitter};
-use crate::connection::connector::{Connector, OTHER_CLUSTER_MESSAGE, OpenResult};
+use crate::connection::connector::{Connector, Disconnect, OTHER_CLUSTER_MESSAGE, OpenResult, StreamOpener};
 use crate::connection::endpoint_error::EndpointError;
 use crate::connection::endpoint_table::{EndpointId, EndpointTable};
 use crate::connection::transport;
@@ -167,13 +167,15 @@ impl DiscoveredEndpoint {
             if !endpoints.read(EndpointTable::are_all_unavailable) {
                 continue;
             }
-            if self.connector.run_streams(self.id, true, |operations| self.open_stream(operations)).await {
+            if self.connector.run_streams(self.id, self).await == Disconnect::StreamEnded {
                 backoff.reset();
             }
             sleep(backoff.next_delay()).await;
         }
     }
+}
 
+impl StreamOpener for DiscoveredEndpoint {
     /// Opens a stream, provided that the node belongs to the same cluster.
     async fn open_stream(&self, operations: mpsc::Receiver<Operation>) -> OpenResult {
         let Connector { endpoints, options, .. } = &*self.connector;

@@ -280,6 +280,11 @@ impl EndpointTable {
         self.endpoints.get(&id).is_some_and(|endpoint| endpoint.is_reconnecting)
     }
 
+    /// Returns whether the endpoint is connected only while it is needed: it is pinned or discovered.
+    pub(super) fn is_on_demand(&self, id: EndpointId) -> bool {
+        self.endpoints.get(&id).is_some_and(|endpoint| endpoint.origin != Origin::Listed)
+    }
+
     /// Returns whether the endpoint is discovered, and a configured one can be used instead.
     pub(super) fn is_outranked(&self, id: EndpointId) -> bool {
         self.endpoints.get(&id).is_some_and(Endpoint::is_discovered) && self.is_any_configured_up()
@@ -365,6 +370,14 @@ mod tests {
 
     fn discover(table: &mut EndpointTable, addresses: &[&str]) -> Vec<(EndpointId, CancellationToken)> {
         table.set_discovered(addresses.iter().copied().map(str::to_owned).collect())
+    }
+
+    #[test]
+    fn only_listed_endpoints_stay_connected_while_unused() {
+        let mut table = table_of(&["a:1"]);
+        let pinned = table.add_pinned("a:1", IpAddr::from([192, 0, 2, 1])).unwrap();
+        let discovered = discover(&mut table, &["b:1"])[0].0;
+        assert_eq!([0, pinned, discovered].map(|id| table.is_on_demand(id)), [false, true, true]);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use leasehold_proto::v1::Operation;
 use tokio::sync::mpsc;
 
 use crate::connection::backoff::Backoff;
-use crate::connection::connector::{Connector, OTHER_CLUSTER_MESSAGE, OpenResult};
+use crate::connection::connector::{Connector, OTHER_CLUSTER_MESSAGE, OpenResult, StreamOpener};
 use crate::connection::endpoint_error::EndpointError;
 use crate::connection::endpoint_table::{EndpointId, EndpointTable};
 use crate::connection::transport;
@@ -82,10 +82,12 @@ struct PinnedEndpoint {
 impl PinnedEndpoint {
     /// Keeps the endpoint in the pool until its stream fails or is no longer used.
     async fn run(self, id: EndpointId) {
-        self.connector.run_streams(id, true, |operations| self.open_stream(operations)).await;
+        self.connector.run_streams(id, &self).await;
         self.connector.endpoints.update(|table, _| table.remove(id));
     }
+}
 
+impl StreamOpener for PinnedEndpoint {
     async fn open_stream(&self, operations: mpsc::Receiver<Operation>) -> OpenResult {
         let Connector { endpoints, options, .. } = &*self.connector;
         let opened = transport::open_stream(&self.dialer, &self.address, options.connect_timeout, operations).await?;
