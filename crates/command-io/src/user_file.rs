@@ -40,22 +40,62 @@ impl Access {
 /// New contents for a file. Dropping them leaves the file unchanged.
 #[derive(Debug)]
 pub struct StagedFile {
-    /// `None` for stdout.
-    destination: Option<PathBuf>,
     contents: Vec<u8>,
     access: Access,
-    /// The synced contents, beside the destination.
-    temporary: Option<NamedTempFile>,
+    strategy: Strategy,
+}
+
+/// How the contents reach their destination, which is a path whose links have been followed.
+#[derive(Debug)]
+enum Strategy {
+    Stdout,
+    /// `temporary` is beside the destination, and replaces it.
+    Rename {
+        destination: PathBuf,
+        temporary: NamedTempFile,
+    },
+    InPlace {
+        destination: PathBuf,
+    },
 }
 
 impl StagedFile {
     /// Fails if the file can be neither replaced nor written. The path `-` stands for stdout, and from then on, the
     /// command's other output goes to stderr.
     pub fn new(path: &Path, contents: &[u8], access: Access) -> io::Result<Self> {
-        let mut staged = Self { destination: None, contents: contents.to_vec(), access, temporary: None };
+        let mut strategy = Strategy::choose(path, access)?;
+        match &mut strategy {
+            Strategy::Stdout => output::reserve_stdout(),
+            Strategy::Rename { temporary, .. } => {
+                temporary.write_all(contents)?;
+                sync(temporary.as_file())?;
+            }
+            Strategy::InPlace { .. } => {}
+        }
+        Ok(Self { contents: contents.to_vec(), access, strategy })
+    }
+
+    pub fn commit(self) -> io::Result<()> {
+        let Self { contents, access, strategy } = self;
+        match strategy {
+            Strategy::Stdout => output::write_stdout(&contents),
+            Strategy::Rename { destination, temporary } => {
+                match temporary.persist(&destination).map_err(io::Error::from) {
+                    Ok(_) => sync_parent(&destination),
+                    Err(error) if is_storage_error(&error) => Err(error),
+                    // For example a single file that is mounted into a container.
+                    Err(_) => write_in_place(&destination, &contents, access),
+                }
+            }
+            Strategy::InPlace { destination } => write_in_place(&destination, &contents, access),
+        }
+    }
+}
+
+impl Strategy {
+    fn choose(path: &Path, access: Access) -> io::Result<Self> {
         if is_stdout(path) {
-            output::reserve_stdout();
-            return Ok(staged);
+            return Ok(Self::Stdout);
         }
         let existing = fs::metadata(path).ok();
         if existing.as_ref().is_some_and(Metadata::is_dir) || path.as_os_str().as_encoded_bytes().ends_with(b"/") {
@@ -65,52 +105,50 @@ impl StagedFile {
             ));
         }
         let destination = follow_links(path)?;
-        let is_writable = existing.is_some() && rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok();
-        // Private files are often read-only, as keys are, without being meant to last.
-        if existing.is_some() && !is_writable && access == Access::Umask {
-            return Err(ErrorKind::PermissionDenied.into());
+        match existing {
+            None => Self::for_new_file(destination, access),
+            Some(existing) if is_writable(path) => Self::for_writable_file(destination, &existing, access),
+            Some(existing) => Self::for_read_only_file(destination, &existing, access),
         }
-        // A rename would detach a device, a pipe or an open descriptor from the new contents.
-        let needs_same_inode = |file: &Metadata| !file.is_file() || destination.starts_with("/proc");
-        if !(is_writable && existing.as_ref().is_some_and(needs_same_inode)) {
-            staged.temporary = match create_temporary(&destination, access) {
-                Ok(temporary) => Some(temporary),
-                Err(error) if is_writable && !is_storage_error(&error) => None,
-                Err(error) => return Err(error),
-            };
-        }
-        if let (Some(temporary), Some(existing)) = (&staged.temporary, &existing) {
-            if !existing.is_file() {
-                return Err(ErrorKind::PermissionDenied.into());
-            }
-            if copy_attributes(path, existing, temporary.as_file()).is_err() && is_writable {
-                staged.temporary = None;
-            }
-        }
-        if let Some(temporary) = &mut staged.temporary {
-            temporary.write_all(contents)?;
-            sync(temporary.as_file())?;
-        }
-        Ok(Self { destination: Some(destination), ..staged })
     }
 
-    pub fn commit(self) -> io::Result<()> {
-        let Some(destination) = &self.destination else {
-            return output::write_stdout(&self.contents);
-        };
-        match self.temporary.map(|temporary| temporary.persist(destination).map_err(|failed| failed.error)) {
-            // A directory can be writable without being readable.
-            Some(Ok(_)) => return File::open(parent_of(destination)).map_or(Ok(()), |dir| sync(&dir)),
-            Some(Err(error)) if is_storage_error(&error) => return Err(error),
-            // For example a single file that is mounted into a container.
-            Some(Err(_)) | None => {}
+    fn for_new_file(destination: PathBuf, access: Access) -> io::Result<Self> {
+        let temporary = create_temporary(&destination, access)?;
+        Ok(Self::Rename { destination, temporary })
+    }
+
+    /// Chooses a rename only if its result cannot be distinguished from that of `>`.
+    fn for_writable_file(destination: PathBuf, existing: &Metadata, access: Access) -> io::Result<Self> {
+        // A rename would detach a device, a pipe or an open descriptor from the new contents.
+        if !existing.is_file() || is_descriptor(&destination) {
+            return Ok(Self::InPlace { destination });
         }
-        // The shell has already chosen between `>` and `>>` for an open descriptor.
-        let (is_descriptor, mut options) = (destination.starts_with("/proc"), File::options());
-        options.write(true).create(true).append(is_descriptor).truncate(!is_descriptor).mode(self.access.mode());
-        let mut file = options.open(destination)?;
-        file.write_all(&self.contents)?;
-        sync(&file)
+        let temporary = match create_temporary(&destination, access) {
+            Ok(temporary) => temporary,
+            Err(error) if is_storage_error(&error) => return Err(error),
+            // For example a writable file in a read-only directory.
+            Err(_) => return Ok(Self::InPlace { destination }),
+        };
+        match copy_attributes(&destination, existing, temporary.as_file()) {
+            Ok(()) => Ok(Self::Rename { destination, temporary }),
+            // For example another user's file, which a rename would take from its owner.
+            Err(_) => Ok(Self::InPlace { destination }),
+        }
+    }
+
+    /// Fails as `>` does, except for a private regular file. Those are often read-only, as keys are, without being
+    /// meant to last.
+    fn for_read_only_file(destination: PathBuf, existing: &Metadata, access: Access) -> io::Result<Self> {
+        if access == Access::Umask {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
+        let temporary = create_temporary(&destination, access)?;
+        if !existing.is_file() {
+            return Err(ErrorKind::PermissionDenied.into());
+        }
+        // Only a rename can replace this file, so it is used even if some attributes cannot be kept.
+        let _ = copy_attributes(&destination, existing, temporary.as_file());
+        Ok(Self::Rename { destination, temporary })
     }
 }
 
@@ -149,6 +187,15 @@ fn is_storage_error(error: &io::Error) -> bool {
         || error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
+fn is_writable(path: &Path) -> bool {
+    rustix::fs::access(path, rustix::fs::Access::WRITE_OK).is_ok()
+}
+
+/// Returns whether a result of [`follow_links`] stands for an open descriptor, as `/dev/stdout` does on Linux.
+fn is_descriptor(destination: &Path) -> bool {
+    destination.starts_with("/proc")
+}
+
 /// Also follows a link whose target does not exist yet. Stops at `/proc`, whose links stand for open descriptors.
 fn follow_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = std::path::absolute(path)?;
@@ -164,6 +211,16 @@ fn follow_links(path: &Path) -> io::Result<PathBuf> {
 
 fn parent_of(path: &Path) -> &Path {
     path.parent().unwrap_or(path)
+}
+
+fn write_in_place(destination: &Path, contents: &[u8], access: Access) -> io::Result<()> {
+    // The shell has already chosen between `>` and `>>` for an open descriptor.
+    let appends = is_descriptor(destination);
+    let mut options = File::options();
+    options.write(true).create(true).append(appends).truncate(!appends).mode(access.mode());
+    let mut file = options.open(destination)?;
+    file.write_all(contents)?;
+    sync(&file)
 }
 
 fn create_temporary(destination: &Path, access: Access) -> io::Result<NamedTempFile> {
@@ -183,6 +240,11 @@ fn copy_acl(from: &Path, to: &File) -> io::Result<()> {
     let mut acl = vec![0; ATTRIBUTE_BYTES_MAX];
     let Ok(length) = rustix::fs::getxattr(from, ACL_ATTRIBUTE, &mut acl[..]) else { return Ok(()) };
     Ok(rustix::fs::fsetxattr(to, ACL_ATTRIBUTE, &acl[..length], rustix::fs::XattrFlags::empty())?)
+}
+
+/// Makes a rename durable. That is skipped in a directory that is writable, but not readable.
+fn sync_parent(path: &Path) -> io::Result<()> {
+    File::open(parent_of(path)).map_or(Ok(()), |dir| sync(&dir))
 }
 
 /// Pipes, terminals and some network file systems cannot sync.
