@@ -11,6 +11,7 @@
 
 mod journal;
 mod leader;
+mod pid_files;
 mod processes;
 mod settings;
 

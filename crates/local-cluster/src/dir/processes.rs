@@ -149,23 +149,6 @@ impl ClusterDir {
         Err(failure(format!("node {id} exited; see {}, which ends with:\n{tail}", log.display())))
     }
 
-    /// A pid file may outlive its node, and the number may be somebody else's by now. So the process must have this
-    /// node's data directory, under any spelling. If this directory was moved, the process names the old one. It is
-    /// still ours if it has this node's address, unless that directory claims it, as the original of a copy does.
-    pub(super) fn process(&self, id: u64) -> Option<NodeProcess> {
-        let name = format!("node-{id}");
-        let process_in = |dir: &Path| {
-            NodeProcess::new(fs::read_to_string(dir.join(format!("{name}.pid"))).ok()?.trim().parse().ok()?)
-        };
-        let process = process_in(&self.path)?;
-        let data_dir = process.data_dir().filter(|path| path.ends_with(&name))?;
-        let dir = data_dir.parent()?;
-        let has_address = || process.has_flag("--listen", &self.addresses()[id as usize - 1].client);
-        let is_ours =
-            dir.canonicalize().is_ok_and(|dir| dir == self.path) || (process_in(dir) != Some(process) && has_address());
-        is_ours.then_some(process)
-    }
-
     pub(super) fn ids_in(&self, state: State) -> Vec<u64> {
         self.ids().into_iter().filter(|id| self.state(*id) == state).collect()
     }
@@ -181,7 +164,7 @@ impl ClusterDir {
         ids.iter().map(prepare).collect()
     }
 
-    fn node_path(&self, id: u64, extension: &str) -> PathBuf {
+    pub(super) fn node_path(&self, id: u64, extension: &str) -> PathBuf {
         self.path.join(format!("node-{id}{extension}"))
     }
 
@@ -192,11 +175,6 @@ impl ClusterDir {
     /// Fails unless each of these nodes has a process.
     fn running(&self, ids: &[u64]) -> Result<Vec<NodeProcess>, Failure> {
         ids.iter().map(|id| self.process(*id).ok_or_else(|| failure(format!("node {id} is not running")))).collect()
-    }
-
-    fn forget_pids(&self, ids: &[u64]) {
-        // A stale file is harmless.
-        ids.iter().for_each(|id| drop(fs::remove_file(self.node_path(*id, ".pid"))));
     }
 
     fn record_for(&self, verb: &str, ids: &[u64]) -> Result<(), Failure> {
