@@ -1,6 +1,7 @@
 //! Observes and signals the process of a node, which need not be a child of this one.
 
-use std::path::{Path, PathBuf};
+use std::ffi::OsString;
+use std::process::Child;
 use std::time::Duration;
 
 use leasehold_os as os;
@@ -16,6 +17,10 @@ pub(crate) struct NodeProcess(Pid);
 impl NodeProcess {
     pub(crate) fn new(pid: u32) -> Option<Self> {
         Pid::from_raw(i32::try_from(pid).ok()?).map(Self)
+    }
+
+    pub(crate) fn of_child(child: &Child) -> Self {
+        Self(Pid::from_child(child))
     }
 
     pub(crate) fn pid(self) -> i32 {
@@ -37,14 +42,8 @@ impl NodeProcess {
         let _ = kill_process(self.0, signal);
     }
 
-    /// Returns the data directory with which the launcher has started this process, if it is a node.
-    pub(crate) fn data_dir(self) -> Option<PathBuf> {
-        let line = os::command_line(self.0)?;
-        let (path, _) = line.split_once(" --data-dir ")?.1.split_once(" --listen ")?;
-        Some(Path::new(&format!("/proc/{}/cwd", self.pid())).join(path))
-    }
-
-    pub(crate) fn has_flag(self, flag: &str, value: &str) -> bool {
-        os::command_line(self.0).is_some_and(|line| (line + " ").contains(&format!(" {flag} {value} ")))
+    /// Returns the argument that follows `flag`. The launcher passes each flag and its value as two arguments.
+    pub(crate) fn flag_value(self, flag: &str) -> Option<OsString> {
+        os::arguments_of(self.0)?.into_iter().skip_while(|argument| argument != flag).nth(1)
     }
 }

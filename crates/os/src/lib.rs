@@ -22,7 +22,7 @@ pub use pipe_transfer::{offer_pipes, receive_pipes};
 pub use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
 use system::abstract_address;
 pub use system::{
-    Process, become_subreaper, can_adopt_orphans, command_line, connection_owner, current_exe, die_with_parent,
+    Process, arguments_of, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,
     exec_ignoring_sigpipe, ignored_signals, kill_group_on_peer_close, parent_of, pending_signals, process_table,
     run_state, set_parent_death_signal, shares_control_group, start_notify_relay,
 };

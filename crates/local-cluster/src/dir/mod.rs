@@ -6,7 +6,7 @@
 //! | `faults` | The active faults, one on each line |
 //! | `journal` | The verbs that have taken effect ([`journal`]) |
 //! | `lock` | Nothing. A verb that changes anything holds a lock on this file until the change is in effect |
-//! | `node-N`, `node-N.log`, `node-N.pid` | A node's data, log and process id |
+//! | `node-N`, `node-N.log`, `node-N.pid` | A node's data, log and process id ([`pid_files`]) |
 //! | `node-N.faults` | The faults that this node enforces ([`node_faults`]) |
 
 mod journal;
@@ -136,7 +136,7 @@ impl ClusterDir {
         let processes: Vec<_> = self.ids().into_iter().filter_map(|id| Some((id, self.process(id)?))).collect();
         // A node reads its faults from the path that it was started with.
         let (followers, moved): (Vec<_>, Vec<_>) = processes.into_iter().partition(|(id, process)| {
-            process.has_flag(node_faults::FLAG, &node_faults::path(&self.path, *id).to_string_lossy())
+            process.flag_value(node_faults::FLAG) == Some(node_faults::path(&self.path, *id).into_os_string())
         });
         let moved = moved.into_iter().find(|(id, _)| self.state(*id) != State::Exited);
         if let Some((id, _)) = moved.filter(|_| faults != active) {

@@ -34,13 +34,16 @@ impl ClusterDir {
     pub(crate) async fn up(&mut self, count: Option<u64>) -> Result<(), Failure> {
         let _lock = self.lock().await?;
         self.reload_settings()?;
-        let (dir, own_count) = (self.path.display(), self.node_count());
+        let dir = self.path.display();
+        let own_count = self.node_count();
         if count.is_some_and(|count| count != own_count) {
             return Err(Failure::usage(format!(
                 "{dir} already contains a cluster of {own_count} nodes; run down and remove it, or set LEASEHOLD_LOCAL_DIR"
             )));
         }
-        let (down, port, own_port) = (self.ids_in(State::Exited), port_from_env()?, self.settings.first_port);
+        let down = self.ids_in(State::Exited);
+        let port = port_from_env()?;
+        let own_port = self.settings.first_port;
         if port.is_some_and(|port| port != own_port) && down != self.ids() {
             return Err(Failure::usage(format!(
                 "the cluster in {dir} runs on the ports from {own_port}; run down first, or unset {PORT_VARIABLE}"
@@ -78,7 +81,8 @@ impl ClusterDir {
         }
         let _lock = self.lock().await?;
         // A verb may have changed the settings since this directory was opened.
-        let (current, down) = (Self::open(&self.path)?, self.ids_in(State::Exited));
+        let current = Self::open(&self.path)?;
+        let down = self.ids_in(State::Exited);
         if down.is_empty() {
             return Ok(());
         }
@@ -141,11 +145,12 @@ impl ClusterDir {
 
     /// Fails if this node has exited although its disk has space, and nobody has stopped it.
     pub(super) fn ensure_no_crash(&self, id: u64) -> Result<(), Failure> {
-        let has_crashed = self.state(id) == State::Exited && self.node_path(id, ".pid").exists();
+        let has_crashed = self.state(id) == State::Exited && self.has_pid_file(id);
         if !has_crashed || self.faults()?.disk(id) == Some(DiskFault::Full) {
             return Ok(());
         }
-        let (log, tail) = (self.node_path(id, ".log"), self.log_tail(id, EXIT_LOG_LINES)?);
+        let log = self.node_path(id, ".log");
+        let tail = self.log_tail(id, EXIT_LOG_LINES)?;
         Err(failure(format!("node {id} exited; see {}, which ends with:\n{tail}", log.display())))
     }
 
@@ -156,7 +161,8 @@ impl ClusterDir {
     /// Fails if these nodes cannot be started, because the binary is missing or a port is in use.
     pub(super) fn prepare(&self, ids: &[u64]) -> Result<Vec<LocalNode>, Failure> {
         let prepare = |id: &u64| {
-            let (program, port) = (self.settings.program()?, self.settings.first_port_of(*id));
+            let program = self.settings.program()?;
+            let port = self.settings.first_port_of(*id);
             LocalNode::new(*id, &program, &self.path, Some(port), true).map_err(|error| {
                 failure(format!("{error}: stop `leasehold dev` or the other cluster, or set {PORT_VARIABLE}"))
             })
@@ -164,7 +170,7 @@ impl ClusterDir {
         ids.iter().map(prepare).collect()
     }
 
-    pub(super) fn node_path(&self, id: u64, extension: &str) -> PathBuf {
+    fn node_path(&self, id: u64, extension: &str) -> PathBuf {
         self.path.join(format!("node-{id}{extension}"))
     }
 
@@ -214,38 +220,48 @@ impl ClusterDir {
     /// A mistake must not be remembered. So the ports are saved only if they are free, and the variables only once the
     /// nodes have accepted them.
     async fn start(&self, ids: &[u64]) -> Result<(), Failure> {
-        let (program, addresses, mut nodes) = (self.settings.program()?, self.addresses(), self.prepare(ids)?);
+        let addresses = self.addresses();
+        let mut nodes = self.prepare(ids)?;
         self.settings.save_layout(&self.path)?;
         node_faults::publish(&self.path, &addresses, &self.faults()?)?;
-        let mut started = Vec::new();
+        let mut processes = Vec::new();
         for node in &mut nodes {
             node.peers = peer_list((1..).zip(addresses.iter().map(|node| &node.peer)));
             node.enable_faults(&self.path);
-            let child = node.command().and_then(|mut command| {
-                // A process group keeps Ctrl-C from the node. But if the node is frozen when this process exits, the
-                // kernel resumes that orphaned group. A session prevents both, and only the node itself can start one.
-                command.arg(DETACH_FLAG);
-                self.settings.apply_to_node(&mut command);
-                command.spawn()
-            });
-            let mut child = child.map_err(|error| cannot_run(&program, &error))?;
-            files::replace(&self.node_path(node.id, ".pid"), &format!("{}\n", child.id()))?;
-            started.extend(NodeProcess::new(child.id()).map(|process| (node.id, &node.addresses.client, process)));
-            // This process may outlive the node.
-            std::thread::spawn(move || child.wait());
+            processes.push(self.spawn(node)?);
         }
-        for (id, address, process) in started {
-            let listening = async {
-                while process.state() != State::Exited && Dialer::tcp().dial(address).await.is_err() {
-                    sleep(POLL_INTERVAL).await;
-                }
-            };
-            let too_slow = |_| failure(format!("node {id} does not listen on {address}; run: cluster.sh logs {id}"));
-            timeout(PROCESS_TIMEOUT, listening).await.map_err(too_slow)?;
-            self.ensure_no_crash(id)?;
+        for (node, process) in nodes.iter().zip(processes) {
+            wait_until_listening(node.id, &node.addresses.client, process).await?;
+            self.ensure_no_crash(node.id)?;
         }
         self.settings.save_variables(&self.path)
     }
+
+    /// Starts a process that outlives this one, and writes its pid file.
+    fn spawn(&self, node: &mut LocalNode) -> Result<NodeProcess, Failure> {
+        let mut command = node.command().map_err(|error| cannot_run(&node.program, &error))?;
+        // A process group keeps Ctrl-C from the node. But if the node is frozen when this process exits, the kernel
+        // resumes that orphaned group. A session prevents both, and only the node itself can start one.
+        command.arg(DETACH_FLAG);
+        self.settings.apply_to_node(&mut command);
+        let mut child = command.spawn().map_err(|error| cannot_run(&node.program, &error))?;
+        self.save_pid(node.id, child.id())?;
+        let process = NodeProcess::of_child(&child);
+        // This process may outlive the node.
+        std::thread::spawn(move || child.wait());
+        Ok(process)
+    }
+}
+
+/// Also returns if the node exits.
+async fn wait_until_listening(id: u64, address: &str, process: NodeProcess) -> Result<(), Failure> {
+    let listening = async {
+        while process.state() != State::Exited && Dialer::tcp().dial(address).await.is_err() {
+            sleep(POLL_INTERVAL).await;
+        }
+    };
+    let too_slow = |_| failure(format!("node {id} does not listen on {address}; run: cluster.sh logs {id}"));
+    timeout(PROCESS_TIMEOUT, listening).await.map_err(too_slow)
 }
 
 /// Signals all processes at once, and waits until each is in the `expected` state or has exited.

@@ -1,6 +1,6 @@
 //! Reads the process table with sysinfo.
 
-use std::ffi::OsStr;
+use std::ffi::OsString;
 use std::io;
 
 use rustix::io::Errno;
@@ -57,12 +57,13 @@ pub fn run_state(pid: Pid) -> RunState {
     }
 }
 
-/// Returns the arguments of a process, separated by spaces, or `None` if they cannot be read.
-pub fn command_line(pid: Pid) -> Option<String> {
-    let (pid, mut system) = (to_sysinfo(pid), System::new().ok()?);
+/// Returns the arguments of a process, starting with its program, or `None` if they cannot be read.
+pub fn arguments_of(pid: Pid) -> Option<Vec<OsString>> {
+    let pid = to_sysinfo(pid);
+    let mut system = System::new().ok()?;
     let fields = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
     system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, fields);
-    system.process(pid)?.cmd().join(OsStr::new(" ")).into_string().ok()
+    Some(system.process(pid)?.cmd().to_vec())
 }
 
 /// Returns `None`: POSIX cannot read the signals of another process.
