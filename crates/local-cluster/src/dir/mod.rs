@@ -3,7 +3,7 @@
 //! | File | Contents |
 //! | --- | --- |
 //! | `nodes`, `port`, `variables` | Its size, its first port and the nodes' settings ([`settings`]) |
-//! | `faults` | The active faults, one on each line |
+//! | `faults` | The active faults, one line of JSON each |
 //! | `journal` | The verbs that have taken effect ([`journal`]) |
 //! | `lock` | Nothing. A verb that changes anything holds a lock on this file until the change is in effect |
 //! | `node-N`, `node-N.log`, `node-N.pid` | A node's data, log and process id ([`pid_files`]) |
@@ -108,7 +108,12 @@ impl ClusterDir {
     pub(crate) fn faults(&self) -> Result<Faults, Failure> {
         let file = self.path.join("faults");
         let text = files::read(&file)?.unwrap_or_default();
-        Faults::from_lines(&text).map_err(|line| failure(format!("{}: {line:?} is not a fault", file.display())))
+        Faults::from_lines(&text).map_err(|line| {
+            let file = file.display();
+            failure(format!(
+                "{file}: this version cannot read the fault {line:?}; delete the file, then run: cluster.sh heal"
+            ))
+        })
     }
 
     /// Ends all faults, and returns them.
@@ -149,7 +154,8 @@ impl ClusterDir {
             for (id, process) in followers {
                 node_faults::wait_for_ack(&self.path, id, process).await?;
             }
-            files::replace(&self.path.join("faults"), &faults.to_lines())
+            let lines = faults.to_lines().map_err(|error| Failure::internal(error.to_string()))?;
+            files::replace(&self.path.join("faults"), &lines)
         };
         if let Err(failure) = enforce.await {
             node_faults::publish(&self.path, &self.addresses(), &active)?;

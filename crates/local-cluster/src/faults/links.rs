@@ -131,12 +131,12 @@ mod tests {
 
     use super::*;
     use crate::faults::node_faults::{path, publish};
-    use crate::{Faults, NodeAddresses};
+    use crate::{Fault, Faults, NodeAddresses};
 
-    /// Gives these faults to a cluster whose node 2 is at `address`.
-    fn set_faults(dir: &Path, address: &str, lines: &str) {
+    /// Gives this fault to a cluster whose node 2 is at `address`.
+    fn set_fault(dir: &Path, address: &str, fault: Fault) {
         let nodes = [NodeAddresses::default(), NodeAddresses { peer: address.to_owned(), ..Default::default() }];
-        publish(dir, &nodes, &Faults::from_lines(lines).unwrap()).unwrap();
+        publish(dir, &nodes, &Faults::from_iter([fault])).unwrap();
     }
 
     fn dialer_of_first_node(dir: &Path) -> Dialer {
@@ -148,11 +148,11 @@ mod tests {
         let closed = TcpSocket::new_v4().unwrap();
         closed.bind(([127, 0, 0, 1], 0).into()).unwrap();
         let (address, dir) = (closed.local_addr().unwrap().to_string(), tempfile::tempdir().unwrap());
-        set_faults(dir.path(), &address, "cut 1 2 one-way");
+        set_fault(dir.path(), &address, Fault::Cut { from: 1, to: 2, is_one_way: true });
         let dialer = dialer_of_first_node(dir.path());
         let mut dialing = Box::pin(dialer.dial(&address));
         assert!(timeout(5 * READ_INTERVAL, &mut dialing).await.is_err(), "a cut link must not respond");
-        set_faults(dir.path(), &address, "cut 2 1 one-way");
+        set_fault(dir.path(), &address, Fault::Cut { from: 2, to: 1, is_one_way: true });
         assert!(is_connection_refused(&dialing.await.err().unwrap()));
     }
 
@@ -161,7 +161,7 @@ mod tests {
     async fn flaky_link_stalls_and_resets_but_never_drops_bytes() {
         let (listener, dir) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tempfile::tempdir().unwrap());
         let address = listener.local_addr().unwrap().to_string();
-        set_faults(dir.path(), &address, "flaky 2");
+        set_fault(dir.path(), &address, Fault::Flaky(2));
         let (dialer, mut stalls) = (dialer_of_first_node(dir.path()), 0);
         for _ in 0..5 {
             let mut sender = dialer.dial(&address).await.unwrap();

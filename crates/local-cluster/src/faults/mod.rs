@@ -12,11 +12,12 @@ pub(crate) mod relay;
 use std::fmt;
 use std::time::Duration;
 
-use leasehold_command_io::output::{format_duration, to_millis};
+use leasehold_command_io::output::format_duration;
 use serde::{Deserialize, Serialize};
 
 /// A fault that lasts until it is removed. Nodes are given by their ids.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum Fault {
     /// These nodes reach only each other.
     Isolate {
@@ -114,11 +115,12 @@ impl Faults {
 
     /// Parses the result of [`Self::to_lines`]. The error is the malformed line.
     pub(crate) fn from_lines(text: &str) -> Result<Self, &str> {
-        text.lines().map(|line| Fault::from_line(line).ok_or(line)).collect()
+        text.lines().map(|line| serde_json::from_str::<Fault>(line).map_err(|_| line)).collect()
     }
 
-    pub(crate) fn to_lines(&self) -> String {
-        self.0.iter().map(|fault| fault.to_line() + "\n").collect()
+    /// Returns one line of JSON for each fault.
+    pub(crate) fn to_lines(&self) -> serde_json::Result<String> {
+        self.0.iter().map(|fault| serde_json::to_string(fault).map(|line| line + "\n")).collect()
     }
 }
 
@@ -142,45 +144,6 @@ impl Fault {
             | (Self::Clock(node, _), Self::Clock(other, _)) => node == other,
             _ => self == earlier,
         }
-    }
-
-    fn to_line(&self) -> String {
-        match self {
-            Self::Isolate { nodes, cuts_clients } => {
-                format!("isolate {}{}", join_ids(nodes), if *cuts_clients { " clients" } else { "" })
-            }
-            Self::Cut { from, to, is_one_way } => {
-                format!("cut {from} {to}{}", if *is_one_way { " one-way" } else { "" })
-            }
-            Self::Delay(node, delay) => format!("delay {node} {}", to_millis(*delay)),
-            Self::Flaky(node) => format!("flaky {node}"),
-            Self::Disk(node, DiskFault::Slow(delay)) => format!("disk {node} {}", to_millis(*delay)),
-            Self::Disk(node, DiskFault::Hang) => format!("disk {node} hang"),
-            Self::Disk(node, DiskFault::Full) => format!("disk {node} full"),
-            Self::Clock(node, offset_s) => format!("clock {node} {offset_s}"),
-        }
-    }
-
-    fn from_line(line: &str) -> Option<Self> {
-        let id = |word: &str| word.parse::<u64>().ok();
-        let millis = |word: &str| word.parse().ok().map(Duration::from_millis);
-        let words: Vec<_> = line.split(' ').collect();
-        Some(match words[..] {
-            ["isolate", nodes] | ["isolate", nodes, "clients"] => Self::Isolate {
-                nodes: nodes.split(',').map(id).collect::<Option<_>>()?,
-                cuts_clients: words.len() == 3,
-            },
-            ["cut", from, to] | ["cut", from, to, "one-way"] => {
-                Self::Cut { from: id(from)?, to: id(to)?, is_one_way: words.len() == 4 }
-            }
-            ["delay", node, delay] => Self::Delay(id(node)?, millis(delay)?),
-            ["flaky", node] => Self::Flaky(id(node)?),
-            ["disk", node, "hang"] => Self::Disk(id(node)?, DiskFault::Hang),
-            ["disk", node, "full"] => Self::Disk(id(node)?, DiskFault::Full),
-            ["disk", node, delay] => Self::Disk(id(node)?, DiskFault::Slow(millis(delay)?)),
-            ["clock", node, offset_s] => Self::Clock(id(node)?, offset_s.parse().ok()?),
-            _ => return None,
-        })
     }
 }
 
@@ -221,21 +184,38 @@ mod tests {
 
     #[test]
     fn stored_form_keeps_every_fault() {
-        let text = "isolate 1,2\ncut 1 3\ndelay 2 250\nclock 3 -1800\nisolate 3 clients\ncut 2 1 one-way\nflaky 1\n\
-                    disk 1 500\ndisk 2 hang\ndisk 3 full\n";
-        assert_eq!(Faults::from_lines(text).unwrap().to_lines(), text);
-        assert_eq!(Faults::from_lines("flaky 1\ndisk 1 slow\n"), Err("disk 1 slow"));
+        let faults = Faults::from_iter([
+            Fault::Isolate { nodes: vec![1, 2], cuts_clients: false },
+            Fault::Cut { from: 1, to: 3, is_one_way: false },
+            Fault::Delay(2, Duration::from_millis(250)),
+            Fault::Clock(3, -1800),
+            Fault::Isolate { nodes: vec![3], cuts_clients: true },
+            Fault::Cut { from: 2, to: 1, is_one_way: true },
+            Fault::Flaky(1),
+            Fault::Disk(1, DiskFault::Slow(Duration::from_millis(500))),
+            Fault::Disk(2, DiskFault::Hang),
+            Fault::Disk(3, DiskFault::Full),
+        ]);
+        let text = faults.to_lines().unwrap();
+        assert_eq!(Faults::from_lines(&text), Ok(faults));
+        assert_eq!(Faults::from_lines(""), Ok(Faults::default()));
+        assert_eq!(Faults::from_lines("{\"flaky\":1}\nisolate 1\n"), Err("isolate 1"));
     }
 
     #[test]
     fn later_fault_never_ends_a_cut() {
-        let faults = Faults::from_lines("isolate 1 clients\nisolate 1\ncut 2 3\ncut 2 3 one-way\n").unwrap();
+        let faults = Faults::from_iter([
+            Fault::Isolate { nodes: vec![1], cuts_clients: true },
+            Fault::Isolate { nodes: vec![1], cuts_clients: false },
+            Fault::Cut { from: 2, to: 3, is_one_way: false },
+            Fault::Cut { from: 2, to: 3, is_one_way: true },
+        ]);
         assert!(faults.are_clients_cut(1) && faults.is_cut(3, 2));
     }
 
     #[test]
     fn one_way_cut_leaves_the_other_direction() {
-        let faults = Faults::from_lines("cut 1 2 one-way\n").unwrap();
+        let faults = Faults::from_iter([Fault::Cut { from: 1, to: 2, is_one_way: true }]);
         assert_eq!([(1, 2), (2, 1), (1, 3)].map(|(from, to)| faults.is_cut(from, to)), [true, false, false]);
     }
 }

@@ -98,6 +98,21 @@ fn moved_directory_keeps_its_nodes_but_a_copy_has_none() -> Result<()> {
 }
 
 #[test]
+fn unreadable_fault_is_reported_with_a_remedy_that_works() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up", "1"])?;
+    script.run_ok(&["clock", "1", "-1s"])?;
+    let file = script.dir.path().join("c/faults");
+    // The format of 0.7.0.
+    fs::write(&file, "clock 1 -1\n")?;
+    ensure_fails(&script, "status", 1, "delete the file, then run: cluster.sh heal")?;
+    fs::remove_file(&file)?;
+    script.run_ok(&["heal"])?;
+    ensure!(!script.run_ok(&["status"])?.contains("fault:"));
+    Ok(())
+}
+
+#[test]
 fn verbs_take_all_their_nodes_or_none() -> Result<()> {
     let script = ClusterScript::new()?;
     let count = |state: &str| anyhow::Ok(String::from_utf8(script.run(&["status"])?.stdout)?.matches(state).count());
