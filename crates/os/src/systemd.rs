@@ -1,7 +1,6 @@
 //! Sends `sd_notify(3)` messages to systemd.
 //!
-//! The sd-notify crate fails `node_notifies_systemd_of_ready_status_watchdog_and_stopping`: it cannot send to an
-//! abstract socket, which systemd and the relay of `leasehold lock` use.
+//! The socket may be a path or an abstract name. Both systemd and the relay of `leasehold lock` use abstract names.
 
 use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};

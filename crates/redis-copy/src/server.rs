@@ -1,7 +1,7 @@
 //! A minimal Redis client, for both a real Redis and the Redis port of a node.
 //!
-//! The redis crate runs `MONITOR` only on a connection with its own TLS. That fails `weaker_certificates_need_a_flag`,
-//! because it cannot trust a server's own certificate as the CA, as `--redis-tls-verify ca` does.
+//! Every connection, including the one for `MONITOR`, must check certificates as `--redis-tls-verify` specifies. With
+//! `ca`, that includes trusting a server's own certificate as the CA.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Redis URLs.
 //!
-//! The parser of the redis crate fails the test below: it takes the start of a password with an unescaped `/` or `?`
-//! for the port. It rejects most such URLs, and connects to the wrong host if that start is a number.
+//! A password may contain an unescaped `/`, `?` or `@`, so the credentials end at the last `@`. Otherwise the start of
+//! a password could be parsed as the port, and the command would connect to the wrong host.
 
 use leasehold_platform::settings;
 use percent_encoding::percent_decode_str;

@@ -1,7 +1,6 @@
 //! Takes over the terminal, draws on it, and restores it.
 //!
-//! crossterm, and ratatui on top of it, fail `top_respects_no_color_and_restores_terminal_however_it_ends`. They offer
-//! only a fully raw mode, in which Ctrl-C and Ctrl-Z send no signals.
+//! Ctrl-C and Ctrl-Z must still send their signals, so the terminal is never put into a fully raw mode.
 
 use std::io::{self, IsTerminal};
 use std::sync::OnceLock;

@@ -1,7 +1,6 @@
 //! Fits a table into the width of the terminal.
 //!
-//! comfy-table fails `top_shows_stuck_lock_sick_node_and_lost_majority_at_80_and_50_columns`. It narrows every column
-//! of a table that does not fit, and so cuts numbers, instead of dropping columns.
+//! A number must never be cut. A table that is too wide gets shorter names, and loses its least important columns.
 
 use anstyle::Style;
 use leasehold_command_io::output::sanitize;

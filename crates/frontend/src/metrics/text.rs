@@ -1,7 +1,7 @@
 //! The Prometheus text format, for the metrics that are computed at each scrape.
 //!
-//! metrics-exporter-prometheus fails both tests below. It builds a histogram only from single samples, not from bucket
-//! counts. It also gives `a\b` and `a\\b` the same label, so two locks would share a series.
+//! A histogram is written from its bucket counts, because the single samples are not kept. Different label values, such
+//! as `a\b` and `a\\b`, must stay different after escaping, or two locks would share a series.
 
 use std::borrow::Borrow;
 use std::fmt::{Display, Write as _};

@@ -3,8 +3,8 @@
 //! Field names match regardless of case, `_` and `-`. A number may be given as a string, and a string as an integer. A
 //! null field is treated as absent.
 //!
-//! serde's derived parsers fail `malformed_request_gets_specific_error` and `errors_include_field_path`, even with
-//! `serde_path_to_error`: they suggest no name for a misspelled field, and describe a wrong value by its Rust type.
+//! An error must be enough to correct the request. It has the path of the field, suggests a name for a misspelled one,
+//! and describes the expected value in terms of JSON.
 
 use serde_json::{Map, Number, Value};
 
