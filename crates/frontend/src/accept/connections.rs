@@ -16,10 +16,10 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 use super::call_limits::ConnectionInfo;
+use super::deferred_end::DeferredEnd;
 use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
 use super::read_throttle::ReadThrottle;
 use super::rejections::Shortage;
-use super::releases::DeferredEnd;
 use super::request_throttle::OpenCallCounter;
 use super::silence::{CALL_SILENCE_MAX, SilenceTimer};
 use super::slots::{ConnectionSlot, ConnectionSlots};

@@ -4,6 +4,7 @@
 pub(crate) mod call_limits;
 pub(crate) mod call_timeout;
 pub(crate) mod connections;
+mod deferred_end;
 pub(crate) mod gzip;
 pub(crate) mod header_deadline;
 pub(crate) mod read_throttle;

@@ -1,0 +1,40 @@
+//! Keeps a call running after hyper has dropped it.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use axum::response::Response;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use leasehold_consensus::runtime;
+use tokio::sync::Semaphore;
+
+pub(super) struct SpawnOnDrop {
+    /// `None` once it has completed.
+    pub(super) call: Option<BoxFuture<'static, Response>>,
+    pub(super) permits: Arc<Semaphore>,
+}
+
+impl Future for SpawnOnDrop {
+    type Output = Response;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Response> {
+        // Taken during the poll, so that a call that panics is not resumed.
+        let mut call = self.call.take().expect("a completed future is not polled");
+        let polled = call.poll_unpin(cx);
+        self.call = polled.is_pending().then_some(call);
+        polled
+    }
+}
+
+impl Drop for SpawnOnDrop {
+    fn drop(&mut self) {
+        if let Some(call) = self.call.take()
+            && let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned()
+            && tokio::runtime::Handle::try_current().is_ok()
+        {
+            runtime::spawn(call.map(move |_| drop(permit)));
+        }
+    }
+}
