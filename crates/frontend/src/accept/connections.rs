@@ -16,14 +16,15 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::transport::server::Connected;
 
 use super::call_limits::ConnectionInfo;
-use super::deferred_end::DeferredEnd;
 use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
+use super::read_end::DelayedReadEnd;
 use super::read_throttle::ReadThrottle;
 use super::rejections::Shortage;
 use super::request_throttle::OpenCallCounter;
 use super::silence::{CALL_SILENCE_MAX, SilenceTimer};
 use super::slots::{ConnectionSlot, ConnectionSlots};
 use super::streaming::StreamingFlag;
+use super::write_errors::WriteErrorGrace;
 use crate::calls::context::CallContext;
 use crate::metrics::{Api, ConnectionGauge, ConnectionGaugeGuard};
 
@@ -74,7 +75,9 @@ pub(crate) struct Connection {
     slot: Arc<ConnectionSlot>,
     read_throttle: ReadThrottle,
     header_deadline: HeaderDeadline,
-    end: DeferredEnd,
+    /// Set once the input has ended.
+    read_end: Option<DelayedReadEnd>,
+    write_grace: WriteErrorGrace,
     is_shut_down: bool,
     _gauge_guard: ConnectionGaugeGuard,
 }
@@ -117,7 +120,8 @@ impl Acceptor {
                         slot,
                         read_throttle: ReadThrottle::new(Arc::clone(&self.call_context)),
                         header_deadline: HeaderDeadline::new(HEADER_TIMEOUT.min(idle_max)),
-                        end: DeferredEnd::default(),
+                        read_end: None,
+                        write_grace: WriteErrorGrace::default(),
                         is_shut_down: false,
                         _gauge_guard: self.gauge.track(),
                     };
@@ -203,8 +207,8 @@ impl Connection {
 
 impl AsyncRead for Connection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        if let Some(result) = ready!(self.end.poll_read_end(cx)) {
-            return Poll::Ready(result);
+        if let Some(read_end) = &mut self.read_end {
+            return read_end.poll_read(cx);
         }
         let before = buf.filled().len();
         match self.poll_read_throttled(cx, buf) {
@@ -216,8 +220,7 @@ impl AsyncRead for Connection {
                     return Poll::Ready(result);
                 }
                 self.slot.has_ended.store(true, Ordering::Relaxed);
-                self.end.record_read_end(result.err());
-                self.poll_read(cx, buf)
+                self.read_end.insert(DelayedReadEnd::new(result)).poll_read(cx)
             }
             Poll::Pending => self.poll_idle(cx),
         }
@@ -227,12 +230,12 @@ impl AsyncRead for Connection {
 impl AsyncWrite for Connection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        let written = written.map(|result| self.end.hide_write_error(result, || buf.len()));
+        let written = written.map(|result| self.write_grace.apply(result, || buf.len()));
         self.poll_after_write(cx, written)
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(cx).map(|result| self.end.hide_write_error(result, || ()))
+        Pin::new(&mut self.stream).poll_flush(cx).map(|result| self.write_grace.apply(result, || ()))
     }
 
     /// Drains the rest of a rejected request. Closing a socket with unread data resets it, and the client would lose
@@ -259,7 +262,7 @@ impl AsyncWrite for Connection {
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
-        let written = written.map(|result| self.end.hide_write_error(result, || bufs.iter().map(|it| it.len()).sum()));
+        let written = written.map(|result| self.write_grace.apply(result, || bufs.iter().map(|it| it.len()).sum()));
         self.poll_after_write(cx, written)
     }
 

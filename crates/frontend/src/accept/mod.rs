@@ -4,9 +4,9 @@
 pub(crate) mod call_limits;
 pub(crate) mod call_timeout;
 pub(crate) mod connections;
-mod deferred_end;
 pub(crate) mod gzip;
 pub(crate) mod header_deadline;
+mod read_end;
 pub(crate) mod read_throttle;
 pub(crate) mod rejections;
 mod releases;
@@ -14,3 +14,4 @@ pub(crate) mod request_throttle;
 pub(crate) mod silence;
 pub(crate) mod slots;
 pub(crate) mod streaming;
+mod write_errors;

@@ -1,7 +1,17 @@
 //! Executes a release that has arrived whole, even if its client does not wait for the response (M56).
 //!
-//! hyper drops the requests of a connection as soon as the connection ends. `DeferredEnd` lets them start first, and
-//! [`run`] keeps a release running afterwards. Streams and WebSockets finish their releases themselves.
+//! hyper drops the requests of a connection as soon as the connection ends. A client that sends a release and exits
+//! would then keep its lock until the TTL. Each step of a release therefore has its own protection:
+//!
+//! | After a disconnect, the release must still be | Ensured by |
+//! | --- | --- |
+//! | Read from the socket | [`super::write_errors`] |
+//! | Started | [`super::read_end`] |
+//! | Given its body | [`end_body_at_error`] |
+//! | Run to its end | [`SpawnOnDrop`] |
+//!
+//! The first two apply to all requests of a connection, so [`run`] stops those that are not releases. Streams and
+//! WebSockets finish their releases themselves.
 
 mod spawn_on_drop;
 
@@ -20,37 +30,43 @@ use self::spawn_on_drop::SpawnOnDrop;
 use super::slots::ConnectionSlot;
 use crate::calls::context::CallContext;
 
-/// These calls name a token or a hold, so a late one cannot free a later grant.
-const PATHS: [&str; 5] = [
-    "/v1/mutex/unlock",
-    "/leasehold.v1.MutexService/Unlock",
-    "/v1/release",
-    "/leasehold.v1.LockService/Release",
-    "/leasehold.v1.HoldService/EndHold",
-];
+/// An API's test of whether the call with this path is a release. Such a call must name a token or a hold, so that a
+/// late one cannot free a later grant.
+pub(crate) type IsRelease = fn(&str) -> bool;
 
-fn is_release(request: &Request) -> bool {
-    PATHS.contains(&request.uri().path().trim_end_matches('/'))
+/// Handles any request. Once the client has disconnected, a release continues, and every other call stops.
+pub(super) async fn run(
+    context: &CallContext,
+    slot: &ConnectionSlot,
+    is_release: IsRelease,
+    request: Request,
+    next: Next,
+) -> Response {
+    if is_release(request.uri().path()) {
+        let call = next.run(end_body_at_error(request)).boxed();
+        return SpawnOnDrop::new(call, Arc::clone(&context.quotas().background_releases)).await;
+    }
+    // The disconnect is checked first. An acquire that arrives with it must not start: its grant would be lost.
+    tokio::select! {
+        biased;
+        () = future::poll_fn(|_| poll_disconnect(slot)) => {}
+        response = next.run(request) => return response,
+    }
+    // hyper drops this future when it reads the end of the connection.
+    future::pending().await
 }
 
-/// Handles any request. If this future is dropped, a release continues in the background.
-pub(super) async fn run(context: &CallContext, slot: &ConnectionSlot, mut request: Request, next: Next) -> Response {
-    if !is_release(&request) {
-        // Nobody would receive a grant. No waker is needed: the server soon drops this future anyway.
-        let has_ended =
-            future::poll_fn(|_| if slot.has_ended.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending });
-        tokio::select! {
-            biased;
-            () = has_ended => {}
-            response = next.run(request) => return response,
-        }
-        return future::pending().await;
+/// Registers no waker. It only has to keep a call from making progress, and a call makes none unless it is polled.
+fn poll_disconnect(slot: &ConnectionSlot) -> Poll<()> {
+    if slot.has_ended.load(Ordering::Relaxed) { Poll::Ready(()) } else { Poll::Pending }
+}
+
+/// Over HTTP/2, the end of the connection is an error in the body, even after its last byte. This treats an error as
+/// the end of the body. A message that really is truncated then fails to parse.
+fn end_body_at_error(request: Request) -> Request {
+    if request.version() != Version::HTTP_2 {
+        return request;
     }
-    if request.version() == Version::HTTP_2 {
-        // The end of the connection is an error even after the whole body. A truncated message fails to parse anyway.
-        let until_error = |body: Body| body.into_data_stream().take_while(|chunk| future::ready(chunk.is_ok()));
-        request = request.map(|body| Body::from_stream(until_error(body)));
-    }
-    SpawnOnDrop { call: Some(next.run(request).boxed()), permits: Arc::clone(&context.quotas().background_releases) }
-        .await
+    let until_error = |body: Body| body.into_data_stream().take_while(|chunk| future::ready(chunk.is_ok()));
+    request.map(|body| Body::from_stream(until_error(body)))
 }

@@ -17,7 +17,7 @@ use leasehold_state_machine::{Principal, TokenHash};
 
 use super::call_limits::ConnectionInfo;
 use super::connections::Peer;
-use super::releases;
+use super::releases::{self, IsRelease};
 use super::slots::ConnectionSlot;
 use crate::auth::{QuotaClass, TOKEN_HEADER, bearer_token, find_token, principal_for_token};
 use crate::calls::context::CallContext;
@@ -43,8 +43,16 @@ impl Drop for OpenCallGuard {
     }
 }
 
-pub(crate) fn with_throttling(routes: Router, context: &Arc<CallContext>) -> Router {
-    routes.layer(from_fn_with_state(Arc::clone(context), throttle_unauthenticated))
+#[derive(Clone)]
+struct ThrottleState {
+    context: Arc<CallContext>,
+    is_release: IsRelease,
+}
+
+/// The requests that pass also get the guarantee of [`releases`].
+pub(crate) fn with_throttling(routes: Router, context: &Arc<CallContext>, is_release: IsRelease) -> Router {
+    let state = ThrottleState { context: Arc::clone(context), is_release };
+    routes.layer(from_fn_with_state(state, throttle_unauthenticated))
 }
 
 /// Records the quota class of a batch of `requests` on a connection. Returns a reservation to wait for if they are
@@ -69,7 +77,8 @@ pub(crate) fn admit_requests(
     must_wait.then(|| context.reserve_unauthenticated(requests))
 }
 
-async fn throttle_unauthenticated(State(context): State<Arc<CallContext>>, request: Request, next: Next) -> Response {
+async fn throttle_unauthenticated(State(state): State<ThrottleState>, request: Request, next: Next) -> Response {
+    let ThrottleState { context, is_release } = state;
     let extensions = request.extensions();
     let (slot, open_calls, has_proven_secret) =
         match (extensions.get::<ConnectionInfo>(), extensions.get::<ConnectInfo<Peer>>()) {
@@ -82,7 +91,7 @@ async fn throttle_unauthenticated(State(context): State<Arc<CallContext>>, reque
     let reservation = admit_requests(&context, slot, quota_class, 1);
     let slot = Arc::clone(slot);
     if slot.quota_class() != QuotaClass::Unauthenticated {
-        return releases::run(&context, &slot, request, next).await;
+        return releases::run(&context, &slot, is_release, request, next).await;
     }
     let (other_calls, call) = (open_calls.0.fetch_add(1, Ordering::Relaxed), OpenCallGuard(open_calls.clone()));
     if other_calls >= OPEN_CALLS_MAX + context.state().anonymous_lease_count() {
@@ -97,7 +106,7 @@ async fn throttle_unauthenticated(State(context): State<Arc<CallContext>>, reque
         let _open = &call;
         error
     };
-    releases::run(&context, &slot, request, next).await.map(|body| Body::new(body.map_err(keep_open)))
+    releases::run(&context, &slot, is_release, request, next).await.map(|body| Body::new(body.map_err(keep_open)))
 }
 
 /// Returns the highest quota class among the credentials in `headers`.

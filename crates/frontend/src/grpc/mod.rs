@@ -42,3 +42,11 @@ pub(crate) fn routes(calls: Arc<Calls>, stop: CancellationToken) -> Routes {
         .add_service(ClusterServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
         .add_service(AccessServiceServer::from_arc(handler).max_decoding_message_size(REQUEST_BYTES_MAX))
 }
+
+/// Returns whether the method is a release, which is executed even after its client has disconnected (M56).
+pub(crate) fn is_release(path: &str) -> bool {
+    matches!(
+        path,
+        "/leasehold.v1.MutexService/Unlock" | "/leasehold.v1.LockService/Release" | "/leasehold.v1.HoldService/EndHold"
+    )
+}

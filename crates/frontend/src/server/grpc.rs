@@ -61,7 +61,7 @@ pub(super) fn client_port_routes(
 
 pub(super) fn build_server(routes: Routes, context: &Arc<CallContext>) -> Router {
     let routes = gzip::with_decompression(routes.into_axum_router());
-    let routes = request_throttle::with_throttling(routes, context);
+    let routes = request_throttle::with_throttling(routes, context, grpc::is_release);
     let routes = call_timeout::with_timeout(routes, context.options().call_max + CALL_TIMEOUT_MARGIN);
     let routes = overflow::with_grpc_rejections(routes);
     Server::builder()

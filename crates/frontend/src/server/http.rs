@@ -23,13 +23,15 @@ use crate::accept::request_throttle;
 use crate::accept::silence::PING_INTERVAL;
 use crate::calls::context::CallContext;
 use crate::http::v1::connect::{self, ShutdownHandle};
+use crate::http::v1::is_release;
 
 /// Size of the HTTP/1 read buffer. A request whose headers do not fit is rejected with status 431.
 const READ_BUFFER_BYTES_MAX: usize = 32 * 1024;
 
 /// Serves until `stop` is canceled, and then waits for in-flight requests to complete.
 pub(super) async fn serve(mut acceptor: Acceptor, routes: Router, context: Arc<CallContext>, stop: CancellationToken) {
-    let routes = overflow::with_http_rejections(request_throttle::with_throttling(routes, &context)).with_state(());
+    let routes = request_throttle::with_throttling(routes, &context, is_release);
+    let routes = overflow::with_http_rejections(routes).with_state(());
     let open_connections = watch::Sender::new(());
     while let Some((connection, address)) = stop.run_until_cancelled(acceptor.accept()).await {
         let peer = connection.peer(address);

@@ -10,10 +10,19 @@ use futures_util::future::BoxFuture;
 use leasehold_consensus::runtime;
 use tokio::sync::Semaphore;
 
+/// Runs a call in the task that awaits it, so that the usual case costs no spawn. If it is dropped unfinished, the call
+/// continues in a task of its own.
 pub(super) struct SpawnOnDrop {
     /// `None` once it has completed.
-    pub(super) call: Option<BoxFuture<'static, Response>>,
-    pub(super) permits: Arc<Semaphore>,
+    call: Option<BoxFuture<'static, Response>>,
+    permits: Arc<Semaphore>,
+}
+
+impl SpawnOnDrop {
+    /// A spawned call holds one of `permits`. If none is free, the call is dropped.
+    pub(super) fn new(call: BoxFuture<'static, Response>, permits: Arc<Semaphore>) -> Self {
+        Self { call: Some(call), permits }
+    }
 }
 
 impl Future for SpawnOnDrop {

@@ -132,6 +132,12 @@ pub(crate) fn routes(calls: Arc<Calls>) -> Router {
         .with_state(Arc::new(HttpApiState { calls, limiter, event_cache: Arc::default() }))
 }
 
+/// Returns whether the endpoint is a release, which is executed even after its client has disconnected (M56).
+pub(crate) fn is_release(path: &str) -> bool {
+    let Some(name) = path.trim_end_matches('/').strip_prefix("/v1/") else { return false };
+    ENDPOINTS.iter().any(|(known, endpoint)| matches!(endpoint, Endpoint::Unlock | Endpoint::Release) && *known == name)
+}
+
 async fn serve(State(api): State<Arc<HttpApiState>>, peer: ConnectInfo<Peer>, request: Request) -> Response {
     let name = request.uri().path().trim_start_matches("/v1/").trim_end_matches('/');
     if name == OPENAPI_FILE_NAME {
@@ -228,6 +234,21 @@ impl Endpoint {
             Self::ClusterStatus => "status",
             Self::ForceRelease => "force_release",
             Self::CloseSession => "close_lease",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_releases_by_token_or_hold_outlast_a_disconnect() {
+        for path in ["/v1/release", "/v1/release/", "/v1/mutex/unlock"] {
+            assert!(is_release(path), "{path}");
+        }
+        for path in ["/v1/hold", "/v1/force-release", "/v1/", "/release", "/v1.0-alpha1/unlock/store"] {
+            assert!(!is_release(path), "{path}");
         }
     }
 }
