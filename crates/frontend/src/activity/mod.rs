@@ -7,6 +7,7 @@
 
 pub(crate) mod cpu_wait;
 pub(crate) mod latency;
+mod messages;
 mod reports;
 mod sketch;
 #[cfg(test)]
@@ -21,7 +22,8 @@ use std::time::Duration;
 
 use foldhash::fast::FixedState;
 
-pub(crate) use self::reports::{CallCounts, FailedTries, FailedTriesReport, NamedCounts, TopReport, sum_by_name};
+pub(crate) use self::messages::{CallCounts, FailedTries, FailedTriesReport, NamedCounts, TopReport};
+pub(crate) use self::reports::sum_by_name;
 use self::sketch::Sketch;
 use self::totals::CappedTotals;
 pub(crate) use self::totals::{CallTotals, OTHER};

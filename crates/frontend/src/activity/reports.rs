@@ -1,21 +1,9 @@
-//! The counts that nodes exchange. The field numbers must stay compatible across versions.
+//! Builds and adds up the counts that nodes exchange.
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-use prost::Message;
-
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct CallCounts {
-    /// Includes contended and rate-limited calls.
-    #[prost(uint64, tag = "1")]
-    pub(crate) calls: u64,
-    /// Failed try-locks, and requests that had to queue.
-    #[prost(uint64, tag = "2")]
-    pub(crate) contended: u64,
-    #[prost(uint64, tag = "3")]
-    pub(crate) rate_limited: u64,
-}
+use super::messages::{CallCounts, FailedTries, FailedTriesReport, LockFailedTries, NamedCounts, TopReport};
 
 impl CallCounts {
     pub(crate) const CALL: Self = Self { calls: 1, contended: 0, rate_limited: 0 };
@@ -35,32 +23,6 @@ impl AddAssign for CallCounts {
     }
 }
 
-#[derive(Clone, Message)]
-pub(crate) struct NamedCounts {
-    #[prost(string, tag = "1")]
-    pub(crate) namespace: String,
-    /// A lock or a principal.
-    #[prost(string, tag = "2")]
-    pub(crate) name: String,
-    #[prost(message, required, tag = "3")]
-    pub(crate) counts: CallCounts,
-}
-
-/// The calls of the last minute. A name can appear several times in a list; its counts add up.
-#[derive(Clone, Message)]
-pub(crate) struct TopReport {
-    #[prost(uint64, tag = "1")]
-    pub(crate) window_ms: u64,
-    #[prost(message, repeated, tag = "2")]
-    pub(crate) locks: Vec<NamedCounts>,
-    /// By namespace and principal.
-    #[prost(message, repeated, tag = "3")]
-    pub(crate) sources: Vec<NamedCounts>,
-    /// Over all namespaces.
-    #[prost(message, repeated, tag = "4")]
-    pub(crate) principals: Vec<NamedCounts>,
-}
-
 impl TopReport {
     pub(crate) fn append(&mut self, other: Self) {
         self.window_ms = self.window_ms.max(other.window_ms);
@@ -76,17 +38,10 @@ pub(crate) fn sum_by_name(
     key: impl Fn(&NamedCounts) -> (&str, &str),
 ) -> BTreeMap<(&str, &str), CallCounts> {
     let mut sums = BTreeMap::<_, CallCounts>::new();
-    entries.iter().for_each(|entry| *sums.entry(key(entry)).or_default() += entry.counts);
+    for entry in entries {
+        *sums.entry(key(entry)).or_default() += entry.counts.unwrap_or_default();
+    }
     sums
-}
-
-/// The failed try-locks on one tracked lock.
-#[derive(Clone, Copy, PartialEq, Eq, Message)]
-pub(crate) struct FailedTries {
-    #[prost(uint64, tag = "1")]
-    pub(crate) count: u64,
-    #[prost(uint64, tag = "2")]
-    pub(crate) last_unix_ms: u64,
 }
 
 impl AddAssign for FailedTries {
@@ -96,31 +51,15 @@ impl AddAssign for FailedTries {
     }
 }
 
-#[derive(Message)]
-pub(crate) struct FailedTriesReport {
-    #[prost(message, repeated, tag = "1")]
-    locks: Vec<LockFailedTries>,
-}
-
-#[derive(Message)]
-struct LockFailedTries {
-    #[prost(string, tag = "1")]
-    namespace: String,
-    #[prost(string, tag = "2")]
-    name: String,
-    #[prost(message, required, tag = "3")]
-    tries: FailedTries,
-}
-
 impl FailedTriesReport {
     pub(crate) fn new(locks: BTreeMap<(String, String), FailedTries>) -> Self {
-        let locks = locks.into_iter().map(|((namespace, name), tries)| LockFailedTries { namespace, name, tries });
-        Self { locks: locks.collect() }
+        let to_message = |((namespace, name), tries)| LockFailedTries { namespace, name, tries: Some(tries) };
+        Self { locks: locks.into_iter().map(to_message).collect() }
     }
 
     pub(crate) fn add_to(self, sums: &mut BTreeMap<(String, String), FailedTries>) {
         for LockFailedTries { namespace, name, tries } in self.locks {
-            *sums.entry((namespace, name)).or_default() += tries;
+            *sums.entry((namespace, name)).or_default() += tries.unwrap_or_default();
         }
     }
 }

@@ -20,7 +20,21 @@ const REPORTED_MAX: usize = 256;
 struct Set {
     hashes: [u64; WAYS],
     weights: [u64; WAYS],
-    entries: [NamedCounts; WAYS],
+    entries: [Entry; WAYS],
+}
+
+/// Like [`NamedCounts`], but its counts are not optional, so counting a call needs no check.
+#[derive(Clone, Default)]
+pub(super) struct Entry {
+    pub(super) namespace: String,
+    pub(super) name: String,
+    counts: CallCounts,
+}
+
+impl Entry {
+    fn to_message(&self) -> NamedCounts {
+        NamedCounts { namespace: self.namespace.clone(), name: self.name.clone(), counts: Some(self.counts) }
+    }
 }
 
 pub(super) struct Sketch {
@@ -53,14 +67,14 @@ impl Sketch {
         set.entries[way].counts += counts;
     }
 
-    pub(super) fn entries(&self) -> impl Iterator<Item = &NamedCounts> {
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.sets.iter().flat_map(|set| &set.entries)
     }
 
     pub(super) fn heaviest(&self) -> impl Iterator<Item = NamedCounts> {
         let mut used: Vec<_> = self.entries().filter(|entry| entry.counts.weight() > 0).collect();
         used.sort_by_key(|entry| Reverse(entry.counts.weight()));
-        used.into_iter().take(REPORTED_MAX).cloned()
+        used.into_iter().take(REPORTED_MAX).map(Entry::to_message)
     }
 
     pub(super) fn clear(&mut self) {

@@ -1,3 +1,5 @@
+use prost::Message;
+
 use super::trends::{Reading, Trends, TrendsReport};
 use super::*;
 
@@ -21,9 +23,10 @@ fn counts_by_name(entries: &[NamedCounts]) -> HashMap<&str, CallCounts> {
 fn size_bytes(activity: &Activity) -> usize {
     let sketches = [&activity.busy_locks, &activity.contended_locks, &activity.sources, &activity.principals];
     let steps = activity.completed_steps.iter().flat_map(|(_, step)| [&step.locks, &step.sources, &step.principals]);
-    let entries = sketches.into_iter().flat_map(Sketch::entries).chain(steps.flatten());
+    let sketched = sketches.into_iter().flat_map(Sketch::entries).map(|entry| (&entry.namespace, &entry.name));
+    let completed = steps.flatten().map(|entry| (&entry.namespace, &entry.name));
     let pending = activity.pending.values().map(|(source, _)| (&source.namespace, &source.principal));
-    let names = entries.map(|entry| (&entry.namespace, &entry.name)).chain(pending);
+    let names = sketched.chain(completed).chain(pending);
     names.map(|(namespace, name)| namespace.capacity() + name.capacity() + size_of::<NamedCounts>() + 64).sum()
 }
 
@@ -111,4 +114,22 @@ fn trends_add_calls_but_count_elections_and_waiters_once_despite_lag_and_clock_s
 fn trends_keep_one_hour() {
     let points = trends::merge(&[trends_report(0, 1, &[1; 400])]);
     assert_eq!((points.len(), points[0].unix_ms), (360, 41 * STEP_MS));
+}
+
+#[test]
+fn reports_are_encoded_as_in_earlier_versions() {
+    let mut activity = new_activity();
+    record(&mut activity, "", "p", "l", CallCounts::CALL);
+    let top = activity.top(Duration::from_millis(1));
+    assert_eq!(top.encode_to_vec(), b"\x08\x01\x12\x07\x12\x01l\x1a\x02\x08\x01\x22\x07\x12\x01p\x1a\x02\x08\x01");
+
+    let lock = ("n".to_owned(), "l".to_owned());
+    let failed_tries = FailedTriesReport::new([(lock, FailedTries { count: 1, last_unix_ms: 2 })].into());
+    assert_eq!(failed_tries.encode_to_vec(), b"\x0a\x0c\x0a\x01n\x12\x01l\x1a\x04\x08\x01\x10\x02");
+
+    let start = Reading { unix_ms: STEP_MS, latency_counts: vec![0], ..Reading::default() };
+    let now = Reading { monotonic: STEP, unix_ms: 9, calls: 20, latency_counts: vec![7], waiters: 3, term: 4 };
+    let trends = Trends::new(start).report(&now);
+    let expected = b"\x08\x09\x12\x12\x08\x01\x11\0\0\0\0\0\0\0\x40\x1a\x01\x07\x20\x03\x28\x04";
+    assert_eq!(trends.encode_to_vec(), expected);
 }

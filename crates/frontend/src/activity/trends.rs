@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use leasehold_proto::v1;
-use prost::Message;
 
+use super::messages::Sample;
+pub(crate) use super::messages::TrendsReport;
 use super::{STEP_MS, latency};
 
 const STEPS_MAX: usize = 360;
@@ -24,32 +25,6 @@ pub(crate) struct Reading {
     pub(crate) waiters: u64,
     /// The election count in the term of the last applied entry, or 0.
     pub(crate) term: u64,
-}
-
-#[derive(Clone, Message)]
-struct Sample {
-    /// The Unix time of the step's start, divided by [`STEP_MS`].
-    #[prost(uint64, tag = "1")]
-    step: u64,
-    #[prost(double, tag = "2")]
-    calls_per_second: f64,
-    #[prost(uint64, repeated, tag = "3")]
-    latency_counts: Vec<u64>,
-    /// At the end of the step, like `term`.
-    #[prost(uint64, tag = "4")]
-    waiters: u64,
-    #[prost(uint64, tag = "5")]
-    term: u64,
-}
-
-/// The samples that nodes exchange. The field numbers must stay compatible across versions.
-#[derive(Message)]
-pub(crate) struct TrendsReport {
-    #[prost(uint64, tag = "1")]
-    now_unix_ms: u64,
-    /// Oldest first. The last step is still in progress.
-    #[prost(message, repeated, tag = "2")]
-    samples: Vec<Sample>,
 }
 
 pub(crate) struct Trends {

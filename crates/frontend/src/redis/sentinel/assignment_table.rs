@@ -4,32 +4,20 @@
 //! each group. The table is not in the log, because it must also change while there is no leader. Losing it only moves
 //! clients.
 
-use std::collections::BTreeMap;
+/// The messages of `proto/leasehold/peer_queries/redis.proto`, which nodes exchange.
+#[allow(unreachable_pub, clippy::all)]
+mod messages {
+    include!("../../../../proto/src/generated/leasehold.peer_queries.redis.rs");
+}
 
-use leasehold_consensus::NodeNumber;
 use parking_lot::{Mutex, MutexGuard};
 use prost::Message;
 
+pub(super) use self::messages::{Assignment, AssignmentTable};
 use crate::calls::context::{CallContext, PeerQueryHandler};
 
 /// The peer query that exchanges tables. Its name is followed by one table, and the response is another.
 const QUERY: &[u8] = b"redis-assignments:";
-
-#[derive(Clone, PartialEq, Eq, Message)]
-pub(super) struct AssignmentTable {
-    #[prost(btree_map = "uint64, message", tag = "1")]
-    pub(super) groups: BTreeMap<u64, Assignment>,
-}
-
-/// Of two assignments of a group, the greater one applies.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub(super) struct Assignment {
-    /// How many times the group has been assigned.
-    #[prost(uint64, tag = "1")]
-    pub(super) version: u64,
-    #[prost(uint64, tag = "2")]
-    pub(super) node: NodeNumber,
-}
 
 impl AssignmentTable {
     /// Bounds the table to about 11 KB on the wire. It must be the same in all builds.

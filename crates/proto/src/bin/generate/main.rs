@@ -19,6 +19,9 @@ const CLIENT_PROTO_FILES: [&str; 5] = [
 ];
 const DAPR_PROTO_FILES: [&str; 1] = ["dapr/proto/runtime/v1/dapr.proto"];
 const PEER_PROTO_FILES: [&str; 1] = ["leasehold/peer/v1/peer.proto"];
+/// Only the node's crates include their code, so it is not part of this crate's API.
+const PEER_QUERY_PROTO_FILES: [&str; 2] =
+    ["leasehold/peer_queries/activity.proto", "leasehold/peer_queries/redis.proto"];
 
 /// The messages that the Rust client exports and that only a node builds. They can gain fields without breaking a
 /// program. A message that is also part of a request is not listed, because programs must be able to build it.
@@ -61,6 +64,14 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let peer = compile(&PEER_PROTO_FILES)?;
     tonic_prost_build::configure().bytes(".leasehold.peer.v1").out_dir(&out).compile_fds(peer.file_descriptor_set())?;
+
+    let peer_queries = compile(&PEER_QUERY_PROTO_FILES)?;
+    tonic_prost_build::configure()
+        .btree_map(".leasehold.peer_queries")
+        .message_attribute(".leasehold.peer_queries.redis.Assignment", "#[derive(PartialOrd, Ord)]")
+        .out_dir(&out)
+        .compile_fds(peer_queries.file_descriptor_set())?;
+
     std::fs::write(out.join("made-from"), checksums::manifest(crate_dir)?)?;
     Ok(())
 }
