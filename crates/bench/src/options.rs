@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use leasehold_command_connection::args::ClientArgs;
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::Failure;
-use leasehold_connection::args::ClientArgs;
 
 use super::drivers::noop_server::NoopServerArgs;
 use super::load::Workload;

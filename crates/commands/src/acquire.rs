@@ -1,11 +1,11 @@
 //! `leasehold acquire`: acquires locks and prints their tokens. It does not renew them.
 
 use leasehold_client::Wait;
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 
 use super::acquisition;
 use super::wait_reporter::WaitReporter;

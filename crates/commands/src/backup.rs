@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::user_file::{self, Access};
 use leasehold_command_io::{output, private_file};
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_platform::settings::{display_path, read_text};
 
 use super::{BackupReader, diagnose};

@@ -1,11 +1,11 @@
 //! `leasehold check`: checks whether a fencing token is still current.
 
 use leasehold_client::Token;
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, format_duration_ms, print_notice};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::{LossJson, mode_name};
 use serde::Serialize;
 

@@ -13,10 +13,10 @@ mod redis_rejections;
 use std::collections::BTreeMap;
 
 use leasehold_client::{NodeStatus, StatusResponse, cluster_status, cluster_status_with_redis_rejections};
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_json::{StatusJson, non_empty, role_name};
 use serde::Serialize;
 

@@ -1,12 +1,12 @@
 //! `leasehold convert`: converts a held lock between shared and exclusive mode.
 
 use leasehold_client::{Client, Convert, Error, LockSpec, Token};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{print_notice, sanitize};
 use leasehold_command_io::signals::{CLEANUP_TIMEOUT, cancel_on_signal};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_proto::v1::LossReason;
 
 use super::acquisition;

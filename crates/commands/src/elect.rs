@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use leasehold_client::{LockSpec, TTL_DEFAULT};
+use leasehold_command_connection::args::ClientArgs;
 use leasehold_command_io::args::parse_nonzero_duration;
 use leasehold_command_io::exit::{Exit, Failure};
-use leasehold_connection::args::ClientArgs;
 
 use super::lock::{LockJob, run_locked};
 use crate::args::{HolderArgs, SignalArgs, WaitArgs};

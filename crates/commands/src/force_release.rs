@@ -1,11 +1,11 @@
 //! `leasehold force-release`: releases a lock that another client holds, or ends a reservation.
 
 use leasehold_client::Token;
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, print_notice};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::{ForceReleaseJson, reason_name};
 
 use super::not_found::not_held_text;

@@ -1,11 +1,11 @@
 //! `leasehold get`: shows the holders, reservations and waiters of a lock.
 
 use leasehold_client::{Holder, LockInfo, Reservation, Waiter};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, format_duration_ms, format_value, print_notice, sanitize};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::LockJson;
 
 use super::lock_format::{loss_text, min_hold_cell, mode_text, slot_cell};

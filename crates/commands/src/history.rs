@@ -2,11 +2,11 @@
 
 use jiff::Timestamp;
 use leasehold_client::{HistoryEntry, HistoryResponse, LossReason, Mode};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, format_duration_ms, print_notice};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::HistoryJson;
 
 use super::lock_format::{grant_end_text, mode_text};

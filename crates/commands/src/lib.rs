@@ -5,12 +5,12 @@ use std::path::Path;
 
 use futures_util::future::LocalBoxFuture;
 use leasehold_client::{ClientOptions, Error, LossReason};
+use leasehold_command_connection::args::ConnectionArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{print_result, to_millis};
 use leasehold_command_io::{broken_pipe, signals};
-use leasehold_connection::args::ConnectionArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::reason_name;
 
 pub use crate::elect::ElectArgs;

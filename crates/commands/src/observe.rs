@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use leasehold_client::Leader;
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, format_value, print_notice, sanitize};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::ValueJson;
 use serde::Serialize;
 

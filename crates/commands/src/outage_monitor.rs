@@ -4,10 +4,10 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use leasehold_command_connection::args::ConnectionArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::print_notice;
-use leasehold_connection::args::ConnectionArgs;
-use leasehold_connection::connectivity;
 
 /// Tracks the cluster's availability as last reported to the user.
 #[derive(Debug)]

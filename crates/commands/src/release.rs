@@ -1,11 +1,11 @@
 //! `leasehold release`: releases locks by name and fencing token.
 
 use leasehold_client::{Client, LossReason, ReleasedLock, Token};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, print_notice, sanitize};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::reason_name;
 use serde::Serialize;
 

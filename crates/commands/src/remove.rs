@@ -1,9 +1,9 @@
 //! `leasehold cluster remove`: permanently removes a node from the cluster.
 
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
-use leasehold_connection::args::ConnectionArgs;
 use serde::Serialize;
 
 use super::{diagnose, print_result};

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use leasehold_client::{Client, LeaseId, Renewed};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::{OutputArgs, parse_nonzero_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use serde::Serialize;
 
 use super::lock_format::loss_text;

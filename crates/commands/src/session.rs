@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use leasehold_client::{Error, GrantInfo, LeaseId, Renewed, SessionId, SessionInfo, TTL_DEFAULT};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::{OutputArgs, parse_nonzero_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, format_duration_ms, print_notice};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::{CloseSessionJson, SessionJson, reason_name};
 use serde::Serialize;
 

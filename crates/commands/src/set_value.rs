@@ -1,11 +1,11 @@
 //! `leasehold set-value`: replaces the value published with a grant.
 
 use leasehold_client::{Error, Token, ValueSet};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure, without_field};
 use leasehold_command_io::output::{self, print_notice, sanitize};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_json::reason_name;
 use serde::Serialize;
 

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use leasehold_client::clock::Clock;
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, format_duration_ms};
-use leasehold_connection::args::ConnectionArgs;
 use serde::Serialize;
 
 use super::cluster::health::POLL_INTERVAL;

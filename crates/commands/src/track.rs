@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
 use leasehold_client::{Setting, SettingChange, SettingKind, TrackedPattern, change_setting};
+use leasehold_command_connection::args::ClientArgs;
 use leasehold_command_io::args::{OutputArgs, parse_nonzero_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, print_notice, print_output};
-use leasehold_connection::args::ClientArgs;
 use leasehold_json::TrackedPatternJson;
 use serde_json::json;
 

@@ -1,10 +1,10 @@
 //! `leasehold tracked`: shows the state and last grant of each tracked lock.
 
 use leasehold_client::{ListTrackedResponse, TrackedLock, TrackedPattern, tracked_locks};
+use leasehold_command_connection::args::ClientArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, format_age_ms, format_duration_ms, print_notice, print_output};
-use leasehold_connection::args::ClientArgs;
 use leasehold_json::TrackedJson;
 
 use super::history::outcome_text;

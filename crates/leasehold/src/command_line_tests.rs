@@ -1,6 +1,6 @@
 //! Tests for parsing flags and their environment variables.
 
-use leasehold_connection::args::ClientArgs;
+use leasehold_command_connection::args::ClientArgs;
 
 use super::*;
 

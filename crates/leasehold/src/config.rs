@@ -21,7 +21,7 @@ mod tuning;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use leasehold_connection::args::ENDPOINT_DEFAULT;
+use leasehold_command_connection::args::ENDPOINT_DEFAULT;
 use leasehold_consensus::clock::Clock;
 use leasehold_consensus::storage::Storage;
 use leasehold_consensus::{Backup, LEVEL_MAX, NodeOptions, belongs_to_cluster, read_cluster_size};

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold_client::clock::{Clock, Moment, TimeSource};
-use leasehold_connection::settings::ConnectionSettings;
+use leasehold_command_connection::settings::ConnectionSettings;
 use leasehold_os as os;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use rustix::process::{Pid, Signal};

@@ -6,9 +6,9 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use leasehold_client::{Client, ClientOptions, Error, Token};
+use leasehold_command_connection::settings::ConnectionSettings;
 use leasehold_command_io::output::print_notice;
 use leasehold_command_io::signals::exit_code;
-use leasehold_connection::settings::ConnectionSettings;
 use rustix::process::Signal;
 
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use clap::builder::NonEmptyStringValueParser;
+use leasehold_command_connection::args::ClientArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::Failure;
-use leasehold_connection::args::ClientArgs;
 use leasehold_platform::net::Dialer;
 use leasehold_platform::settings::{self, Secret, display_path};
 use leasehold_platform::tls::{ClientTls, ForeignTls, Verification};

@@ -1,10 +1,10 @@
 //! Reads the locks, limits and latest token of the cluster. The Redis port cannot list keys, so this uses the native API.
 
 use leasehold_client::{Client, ClientOptions, Holder, LockInfo, Mode};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::exit::{Exit, Failure};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
-use leasehold_redis::names;
+use leasehold_redis_semantics::names;
 
 use super::selection::{PROBE_PREFIX, Selection};
 use super::server::{Command, Server};

@@ -1,10 +1,10 @@
 //! Connects to both sides, compares them, and copies the locks.
 
 use leasehold_client::clock::Clock;
+use leasehold_command_connection::connectivity::diagnose_error;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{print_notice, sanitize};
-use leasehold_connection::connectivity::diagnose_error;
-use leasehold_redis::COPY_CLIENT_NAME;
+use leasehold_redis_semantics::COPY_CLIENT_NAME;
 
 use super::args::CopyArgs;
 use super::cluster_side::ClusterSide;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::print_notice;
-use leasehold_redis::Decoder;
+use leasehold_redis_semantics::Decoder;
 
 use super::redis_side::{READ_SCRIPT, is_lock_key};
 use super::selection::Selection;

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use leasehold_client::{ClientOptions, OwningSide, RedisMove, SetRedisMoveRequest};
+use leasehold_command_connection::connectivity::diagnose_error;
 use leasehold_command_io::exit::Failure;
-use leasehold_connection::connectivity::diagnose_error;
 use leasehold_platform::random;
 use rand::RngExt;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
 //! `leasehold redis finish` and `open`, which change only the record.
 
+use leasehold_command_connection::connectivity::diagnose_error;
 use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output;
-use leasehold_connection::connectivity::diagnose_error;
 
 use super::args::{FinishArgs, OpenArgs};
 use super::record::Record;

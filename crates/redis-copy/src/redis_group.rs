@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::print_notice;
-use leasehold_redis::COPY_CLIENT_NAME;
+use leasehold_redis_semantics::COPY_CLIENT_NAME;
 
 use super::lock_user::{LockUser, RedisClient};
 use super::selection::MARKER_PREFIX;

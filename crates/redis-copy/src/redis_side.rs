@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::format_duration_ms;
-use leasehold_redis::{CompanionKey, names};
+use leasehold_redis_semantics::{CompanionKey, names};
 
 use super::cluster_side::Limits;
 use super::selection::{Selection, matches_any};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use leasehold_redis::glob;
+use leasehold_redis_semantics::glob;
 
 /// The prefix of the keys that this command locks for its own checks.
 pub(super) const PROBE_PREFIX: &str = "leasehold:probe:";

@@ -11,7 +11,7 @@ use futures_util::future::try_join_all;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{format_duration, sanitize};
 use leasehold_platform::net::{ByteStream, Dialer, is_certificate_rejected};
-use leasehold_redis::{Protocol, Reply};
+use leasehold_redis_semantics::{Protocol, Reply};
 use redis_protocol::resp2::decode::decode_bytes_mut;
 pub(super) use redis_protocol::resp2::types::BytesFrame as Frame;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

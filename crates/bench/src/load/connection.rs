@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use leasehold_client::{ClientOptions, Role, StatusResponse, cluster_status};
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::exit::Failure;
-use leasehold_connection::connectivity;
 use leasehold_platform::net::{AuthChannel, Dialer};
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_proto::v1::operation::Operation as OperationKind;

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use leasehold_client::{ClientOptions, StatusResponse, cluster_status};
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output::{Format, is_plain_in_shell, print_bytes, print_notice, sanitize, shell_quote};
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_platform::token::AccessToken;
 use serde_json::json;
 

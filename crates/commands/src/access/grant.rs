@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use leasehold_client::{AccessChange, AccessRole, ClientOptions, Error, GrantAccess, passwordless_namespaces};
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{Format, print_notice, sanitize, shell_quote};
 use leasehold_command_io::private_file;
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_platform::settings::{self, display_path};
 use leasehold_platform::token::AccessToken;
 use serde_json::json;

@@ -1,10 +1,10 @@
 //! `leasehold access locks`: lists the locks that a principal holds.
 
 use leasehold_client::PrincipalLock;
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, format_duration_ms, print_notice};
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_json::HolderJson;
 use serde::Serialize;
 

@@ -10,10 +10,10 @@ mod require;
 use leasehold_client::{
     AccessChange, AccessEntry, ClientOptions, DropOldAccess, ListAccessResponse, RevokeAccess, RotateAccess,
 };
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, print_notice, print_output, sanitize, shell_quote};
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_json::strip_enum_prefix;
 use leasehold_platform::token::AccessToken;
 use serde::Serialize;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use leasehold_client::{AccessChange, ClientOptions, Error, RequireAccess, UnnamedUse, access, cluster_status};
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, format_duration_ms, print_notice};
-use leasehold_connection::args::ConnectionArgs;
 use serde::Serialize;
 
 use super::parse::lenient_enum;

@@ -15,10 +15,10 @@ use std::time::UNIX_EPOCH;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
 use leasehold_command_io::user_file::{self, Access};
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_platform::settings::display_path;
 
 use self::redact::Redactor;

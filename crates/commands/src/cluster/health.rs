@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use leasehold_client::ClientOptions;
 use leasehold_client::clock::Clock;
+use leasehold_command_connection::args::ConnectionArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format};
-use leasehold_connection::args::ConnectionArgs;
-use leasehold_connection::connectivity;
 
 use super::closed_namespaces::ClosedNamespace;
 use super::down_nodes;

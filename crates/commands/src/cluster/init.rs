@@ -10,11 +10,11 @@ use leasehold_client::{
     ClientOptions, DetailedError, EndpointErrorKind, InitResponse, RestoreRequest, cluster_status,
     init_cluster_detailed,
 };
+use leasehold_command_connection::args::ConnectionArgs;
+use leasehold_command_connection::connectivity::diagnose_error;
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output;
-use leasehold_connection::args::ConnectionArgs;
-use leasehold_connection::connectivity::diagnose_error;
 use leasehold_platform::settings::{decode_text, display_path, read_limited};
 use serde::Serialize;
 

@@ -3,10 +3,10 @@
 mod text;
 
 use leasehold_client::{Error, LimitChange, LimitInfo, LimitUnit};
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, print_notice, sanitize};
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_json::{non_empty, strip_enum_prefix as enum_name};
 use leasehold_platform::settings;
 use serde::Serialize;

@@ -1,7 +1,7 @@
 //! The environment variables that describe the held locks to the command.
 
 use leasehold_client::MultiGuard;
-use leasehold_connection::args::ClientArgs;
+use leasehold_command_connection::args::ClientArgs;
 use leasehold_platform::settings;
 
 use crate::wait_reporter::{ENCLOSING_TOKENS_VARIABLE, enclosing_tokens};

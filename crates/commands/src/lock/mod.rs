@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, Error, LockSetBuilder, LockSpec, MultiGuard, SessionId, TryAcquire, Wait};
+use leasehold_command_connection::args::ClientArgs;
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::parse_duration;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, print_notice, sanitize};
 use leasehold_command_io::signals::{self, CLEANUP_TIMEOUT, Signals};
-use leasehold_connection::args::ClientArgs;
-use leasehold_connection::connectivity;
 use leasehold_os::NOTIFY_SOCKET_VARIABLE;
 use rustix::process::{Signal, kill_current_process_group};
 

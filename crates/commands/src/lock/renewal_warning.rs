@@ -3,8 +3,8 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::output::{format_duration, print_notice};
-use leasehold_connection::connectivity;
 
 use super::supervise::HeldLocks;
 

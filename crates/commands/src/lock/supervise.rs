@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Loss, MultiGuard};
+use leasehold_command_connection::settings::ConnectionSettings;
 use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output::{format_duration, print_notice, sanitize};
 use leasehold_command_io::signals::{Signals, exit_code};
-use leasehold_connection::settings::ConnectionSettings;
 use leasehold_os as os;
 use leasehold_reaper::control::{ControlChannel, Instruction, MessageSender, ReaperPipes, Report, StopRequest};
 use leasehold_reaper::descendants::Descendants;

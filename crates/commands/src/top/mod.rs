@@ -8,10 +8,10 @@ mod screen;
 mod snapshot;
 mod table;
 
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::Format;
-use leasehold_connection::args::ConnectionArgs;
 
 use self::snapshot::Snapshot;
 

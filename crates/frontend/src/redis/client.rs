@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use leasehold_redis::{
+use leasehold_redis_semantics::{
     Command, CommandRejection, Protocol, Reply, Request, SENTINEL_MASTER_NAME, ScriptCommand, Sha1, Subscription, parse,
 };
 use leasehold_state_machine::{HolderSummary, Principal, RedisSender};

@@ -13,7 +13,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use leasehold_consensus::clock::{deadline_after, time_until};
 use leasehold_platform::net::Socket;
-use leasehold_redis::{Decoder, ProtocolError, Reply, Request};
+use leasehold_redis_semantics::{Decoder, ProtocolError, Reply, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;

@@ -11,7 +11,7 @@
 //! help, because the node has already waited for a leader until the call's deadline. The exceptions are for commands that
 //! were not executed: in [`super::drain`], and in a closed namespace, where a proxy is about to lead to the other side.
 
-use leasehold_redis::{CommandRejection, ERROR_CODE, Reply};
+use leasehold_redis_semantics::{CommandRejection, ERROR_CODE, Reply};
 use leasehold_state_machine::{DenialReason, Rejection};
 
 use crate::error::{CallError, status};

@@ -30,7 +30,7 @@ mod snapshot;
 use std::net::SocketAddr;
 
 use leasehold_proto::v1;
-use leasehold_redis::{
+use leasehold_redis_semantics::{
     CommandRejection, CompanionKey, Entry, Environment, Evaluation, KeyCommand, Reply, Script, names,
 };
 use leasehold_state_machine::{DenialReason, HolderSummary, Role, StateMachine};

@@ -1,6 +1,6 @@
 //! Fuzz target for the conversion of Redis keys and values.
 
-use leasehold_redis::names;
+use leasehold_redis_semantics::names;
 
 /// Checks that every value round-trips through its owner encoding and that the owner is valid, then parses the input as
 /// a key.

@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use leasehold_redis::{Reply, SENTINEL_MASTER_NAME};
+use leasehold_redis_semantics::{Reply, SENTINEL_MASTER_NAME};
 use leasehold_state_machine::OwningSide;
 
 use super::accounts::Account;

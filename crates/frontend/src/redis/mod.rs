@@ -12,7 +12,7 @@
 //! `sentinel` directs clients to an available node, and `connectivity` disconnects clients from a node that has lost
 //! contact with its cluster. `drain` moves them away from a node that is about to stop.
 //!
-//! [`leasehold_redis`] defines the semantics of commands and scripts, so there is no lock logic here:
+//! [`leasehold_redis_semantics`] defines the semantics of commands and scripts, so there is no lock logic here:
 //!
 //! ```text
 //! bytes ─> Decoder ─> parse ─> command or script ─┐

@@ -7,7 +7,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use futures_util::future::FutureExt;
-use leasehold_redis::{Command, Effect, Entry, HeldKey, KeyCommand, Reply, Request, parse};
+use leasehold_redis_semantics::{Command, Effect, Entry, HeldKey, KeyCommand, Reply, Request, parse};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 

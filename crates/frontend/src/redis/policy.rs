@@ -2,7 +2,7 @@
 //! allowed, and each use is counted and logged.
 
 use leasehold_consensus::AUDIT_TARGET;
-use leasehold_redis::{Effect, OWN_CONNECTION_HINT};
+use leasehold_redis_semantics::{Effect, OWN_CONNECTION_HINT};
 use leasehold_state_machine::Limits;
 use tracing::warn;
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use leasehold_redis::{CommandRejection, Script, Sha1, sha1};
+use leasehold_redis_semantics::{CommandRejection, Script, Sha1, sha1};
 use parking_lot::Mutex;
 
 /// An LRU cache of this node's scripts, bounded by count and total size.

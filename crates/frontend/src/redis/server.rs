@@ -10,7 +10,7 @@ use leasehold_consensus::runtime;
 use leasehold_platform::descriptors::Supply;
 use leasehold_platform::net::{Socket, TlsPort};
 use leasehold_platform::tls::Protocol;
-use leasehold_redis::ERROR_CODE;
+use leasehold_redis_semantics::ERROR_CODE;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;

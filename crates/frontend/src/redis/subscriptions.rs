@@ -10,7 +10,7 @@ use std::future::pending;
 
 use bytes::Bytes;
 use leasehold_proto::v1::WatchRequest;
-use leasehold_redis::{Reply, Subscription, glob};
+use leasehold_redis_semantics::{Reply, Subscription, glob};
 
 use super::channel_locks::{self, REDISSON_CHANNEL_PREFIX, is_channel_for_lock, literal_prefix};
 use super::errors::{CommandError, Result};

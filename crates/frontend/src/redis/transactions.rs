@@ -1,10 +1,12 @@
 //! Per-connection transaction state for `MULTI`, `EXEC`, `WATCH` and related commands.
 //!
-//! Commands are queued here between `MULTI` and `EXEC`. [`leasehold_redis::Transaction`] then evaluates them over a
+//! Commands are queued here between `MULTI` and `EXEC`. [`leasehold_redis_semantics::Transaction`] then evaluates them over a
 //! single keyspace, producing at most one log command.
 
 use bytes::Bytes;
-use leasehold_redis::{Command, CommandRejection, Entry, Environment, Evaluation, Reply, Request, Transaction, parse};
+use leasehold_redis_semantics::{
+    Command, CommandRejection, Entry, Environment, Evaluation, Reply, Request, Transaction, parse,
+};
 use leasehold_state_machine::{FencingToken, HolderSummary};
 
 use super::errors::{self, CommandError, Result};

@@ -12,7 +12,7 @@ const RELEASE_SCRIPT: &str =
 async fn evalsha_returns_noscript_until_script_is_cached() {
     let (server, mut client) = start_and_connect().await;
     client.call("SET k me NX PX 60000").await;
-    let digest = leasehold_redis::sha1(RELEASE_SCRIPT.as_bytes()).to_string();
+    let digest = leasehold_redis_semantics::sha1(RELEASE_SCRIPT.as_bytes()).to_string();
     let evalsha = format!("EVALSHA {digest} 1 k me");
     assert_eq!(client.call(&evalsha).await.expect_error(), "NOSCRIPT No matching script. Please use EVAL.");
     assert_eq!(client.call(&format!("SCRIPT EXISTS {digest}")).await, Value::Array(vec![Value::Integer(0)]));
@@ -78,14 +78,17 @@ async fn unsupported_script_is_rejected_without_side_effects() {
     let (server, mut client) = start_and_connect().await;
     let body =
         "redis.call('set', KEYS[1], ARGV[1], 'PX', 60000) redis.call('hset', KEYS[1], 'field', 'hello') return 1";
-    let digest = leasehold_redis::sha1(body.as_bytes()).to_string();
+    let digest = leasehold_redis_semantics::sha1(body.as_bytes()).to_string();
     let rejected = client.eval(body, &["k"], &["me"]).await;
     assert!(
         rejected.expect_error().starts_with("LEASEHOLD") && rejected.expect_error().contains(&digest),
         "{rejected:?}"
     );
     let loaded = client.call_args(&[b"SCRIPT", b"LOAD", b"this is no program"]).await;
-    assert!(loaded.expect_error().contains(&leasehold_redis::sha1(b"this is no program").to_string()), "{loaded:?}");
+    assert!(
+        loaded.expect_error().contains(&leasehold_redis_semantics::sha1(b"this is no program").to_string()),
+        "{loaded:?}"
+    );
     assert_eq!(client.call("EXISTS k").await, Value::Integer(0));
     let metrics = http_get(server.http_addr, "/metrics").await.body;
     assert!(metrics.contains("leasehold_redis_refused_total{kind=\"not_understood\"}"), "{metrics}");

@@ -1,9 +1,9 @@
 //! Runs every subcommand that is not a node. Only those that need server code or the whole CLI definition are here.
 
+use leasehold_command_connection::connectivity;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::signals;
 use leasehold_commands::{BackupReader, bundle, demo};
-use leasehold_connection::connectivity;
 
 use crate::cli::{CliCommand, DebugCommand};
 

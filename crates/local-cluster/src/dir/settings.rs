@@ -6,8 +6,8 @@ use std::process::Command;
 
 use clap::{Args as _, FromArgMatches as _};
 use leasehold_client::ClientOptions;
+use leasehold_command_connection::args::ConnectionArgs;
 use leasehold_command_io::exit::Failure;
-use leasehold_connection::args::ConnectionArgs;
 use leasehold_platform::settings::read_text;
 
 use crate::cluster::{CLIENT_PORT_DEFAULT, DEMO_STORE_NAME, NODES_MAX, first_port_of};

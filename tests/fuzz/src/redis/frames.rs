@@ -2,7 +2,7 @@
 //! input is split.
 
 use bytes::{Bytes, BytesMut};
-use leasehold_redis::{Command, Decoder, Entry, HeldKey, Protocol, Reply, parse};
+use leasehold_redis_semantics::{Command, Decoder, Entry, HeldKey, Protocol, Reply, parse};
 
 /// Checks that a status or error reply encodes to a single line in both protocol versions.
 fn check_reply_encoding(reply: &Reply) {

@@ -1,9 +1,9 @@
 //! Fuzzes Redis scripts. Each input is used both as source text and to drive the tests' script generator.
 
 use bytes::Bytes;
-use leasehold_redis::{Effect, Entry, HeldKey, Script};
+use leasehold_redis_semantics::{Effect, Entry, HeldKey, Script};
 
-#[path = "../../../../crates/redis/tests/support/programs.rs"]
+#[path = "../../../../crates/redis-semantics/tests/support/programs.rs"]
 mod programs;
 
 fn check_evaluation(script: &Script) {

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use leasehold_redis::{Command, CommandRejection, Reply};
+use leasehold_redis_semantics::{Command, CommandRejection, Reply};
 use leasehold_state_machine::REDIS_DATABASE_MAX;
 
 use super::super::accounts::Account;

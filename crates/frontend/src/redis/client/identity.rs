@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold_redis::{COPY_CLIENT_NAME, ClientCommand, Hello, Protocol, Reply};
+use leasehold_redis_semantics::{COPY_CLIENT_NAME, ClientCommand, Hello, Protocol, Reply};
 
 use super::super::accounts::{Account, find_account_by_token};
 use super::super::drain::Library;

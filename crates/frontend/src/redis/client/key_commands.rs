@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use leasehold_redis::{Command, Reply, Request, check_script_keys, parse};
+use leasehold_redis_semantics::{Command, Reply, Request, check_script_keys, parse};
 use tokio::sync::SemaphorePermit;
 
 use super::super::accounts::Account;

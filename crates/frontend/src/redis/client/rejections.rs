@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use leasehold_consensus::SubmitError;
-use leasehold_redis::{OWN_CONNECTION_HINT, ProtocolError, RequestError, is_data_command};
+use leasehold_redis_semantics::{OWN_CONNECTION_HINT, ProtocolError, RequestError, is_data_command};
 use leasehold_state_machine::Rejection;
 
 use super::super::errors::{CommandError, Result, without_code};

@@ -2,7 +2,7 @@
 //! revoked.
 
 use bytes::Bytes;
-use leasehold_redis::{ClientCommand, Command};
+use leasehold_redis_semantics::{ClientCommand, Command};
 
 use super::super::errors::Result;
 use super::super::execute::authorize;

@@ -1,6 +1,6 @@
 //! Counts a program as one call however often it is evaluated, and applies the rate limit if it is a try-lock.
 
-use leasehold_redis::{Budget, CompanionKey, Effect, Entry, Environment, Evaluation};
+use leasehold_redis_semantics::{Budget, CompanionKey, Effect, Entry, Environment, Evaluation};
 use leasehold_state_machine::{Role, StateMachine};
 
 use super::{CommandContext, Program};

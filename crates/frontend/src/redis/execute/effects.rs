@@ -6,8 +6,8 @@ use leasehold_consensus::SubmitError;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
-use leasehold_redis::names::{self, encode_hold_count};
-use leasehold_redis::{CountChange, Effect, Evaluation, NewLatch, OWN_CONNECTION_HINT};
+use leasehold_redis_semantics::names::{self, encode_hold_count};
+use leasehold_redis_semantics::{CountChange, Effect, Evaluation, NewLatch, OWN_CONNECTION_HINT};
 use leasehold_state_machine::{DeleteLatch, GrantChange, HeldLock, SetLatch, UpdateGrant};
 use rand::RngExt;
 

@@ -1,6 +1,6 @@
 //! Reads a program's keys, evaluates it, and decides whether that read was sufficient.
 
-use leasehold_redis::{Budget, CommandRejection, Effect, Environment, Evaluation, Reply};
+use leasehold_redis_semantics::{Budget, CommandRejection, Effect, Environment, Evaluation, Reply};
 use leasehold_state_machine::Role;
 
 use super::counting::{ProgramCounter, blocking_key};

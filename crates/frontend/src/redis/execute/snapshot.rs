@@ -1,6 +1,6 @@
 //! Reads the state of a program's keys.
 
-use leasehold_redis::{CompanionKey, Entry, HeldKey, names};
+use leasehold_redis_semantics::{CompanionKey, Entry, HeldKey, names};
 use leasehold_state_machine::{ExclusiveHolder, FencingToken, HolderSummary, LogTime, StateMachine};
 
 use crate::calls::context::state_lag_ms;

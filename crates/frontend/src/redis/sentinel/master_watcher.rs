@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use leasehold_redis::SENTINEL_MASTER_NAME;
+use leasehold_redis_semantics::SENTINEL_MASTER_NAME;
 use tokio::sync::watch;
 
 use super::assignment::{SentinelClient, Topology};

@@ -1,6 +1,6 @@
 //! Replies to the `SENTINEL` subcommands.
 
-use leasehold_redis::{Reply, SENTINEL_MASTER_NAME, SentinelCommand};
+use leasehold_redis_semantics::{Reply, SENTINEL_MASTER_NAME, SentinelCommand};
 
 use super::assignment::SentinelClient;
 use super::monitor::SentinelMonitor;
@@ -25,7 +25,7 @@ impl SentinelMonitor {
         };
         if master_name.is_some_and(|name| name != SENTINEL_MASTER_NAME) {
             let problem = format!("No such master with that name: the only master is '{SENTINEL_MASTER_NAME}'");
-            return Err(leasehold_redis::CommandRejection::as_in_redis("master_name", problem).into());
+            return Err(leasehold_redis_semantics::CommandRejection::as_in_redis("master_name", problem).into());
         }
         Ok(match command {
             SentinelCommand::MasterAddress(_) => {

@@ -1,7 +1,7 @@
 //! Property tests: the decoder and the parser accept or reject random input without panicking.
 
 use bytes::Bytes;
-use leasehold_redis::{Decoder, Request, parse};
+use leasehold_redis_semantics::{Decoder, Request, parse};
 use proptest::{collection::vec, prelude::*};
 
 fn encode_command(words: &[Vec<u8>]) -> Vec<u8> {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use leasehold_redis::{Command, Effect, Entry, Evaluation, HeldKey, Reply, Request, parse};
+use leasehold_redis_semantics::{Command, Effect, Entry, Evaluation, HeldKey, Reply, Request, parse};
 use proptest::{collection::vec, prelude::*};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];

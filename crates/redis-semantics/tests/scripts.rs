@@ -4,7 +4,7 @@
 mod programs;
 
 use bytes::Bytes;
-use leasehold_redis::{Effect, Entry, HeldKey, Reply, Script};
+use leasehold_redis_semantics::{Effect, Entry, HeldKey, Reply, Script};
 use proptest::{collection::vec, prelude::*};
 
 fn arb_entry() -> impl Strategy<Value = Entry> {
