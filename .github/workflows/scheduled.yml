@@ -1,4 +1,4 @@
-# Runs every long tier each night, with seeds that derive from the run number.
+# Runs .ci/run from nothing and every long tier each night, with seeds that derive from the run number.
 # To repeat a job locally: .ci/scheduled TIER RUN_NUMBER
 name: scheduled
 on:
@@ -47,6 +47,20 @@ jobs:
           cargo optimized build --locked --workspace --release --bin leasehold --bin sim
           cargo clean --workspace
           cargo clean --workspace --release
+  # Without a cache, this shows that a new machine passes, and runs every scenario with every client.
+  from-nothing:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+          # The interfaces are compared with those of the last release.
+          fetch-depth: 0
+      - uses: ./.github/actions/tools
+      # This replaces the runner's MySQL, which .ci/run would not remove.
+      - run: sudo apt-get update -qq && sudo apt-get install -qq -y mariadb-server-core mariadb-client
+      - run: sudo --preserve-env=HOME,JAVA_HOME,RUSTUP_TOOLCHAIN,LEASEHOLD_CLIENTS_REQUIRED env "PATH=$PATH" .ci/run
   kubernetes:
     needs: prepare
     runs-on: ubuntu-24.04

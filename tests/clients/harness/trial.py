@@ -34,6 +34,8 @@ class Scenario:
     optional: bool = False
     # The languages in which it needs a core for seconds, and would time out on a share of one.
     heavy_in: Sequence[str] = ()
+    # Runs in all its languages, even those whose client has not changed.
+    is_contract: bool = False
 
     def runs_alone(self, language: str) -> bool:
         """A mixed trial starts a cluster and many drivers, whose load would expire the timeouts of other trials."""

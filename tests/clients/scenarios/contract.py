@@ -65,7 +65,7 @@ def contract(languages: Sequence[str] = ALL_APIS) -> Callable[[Play], Play]:
     def register(play: Play) -> Play:
         for backend in ("node", "fake"):
             name = f"contract-{play.__name__.replace('_', '-')}-{backend}"
-            SCENARIOS.append(Scenario(name, partial(run, play=play, is_fake=backend == "fake"), languages))
+            SCENARIOS.append(Scenario(name, partial(run, play=play, is_fake=backend == "fake"), languages, is_contract=True))
         return play
 
     return register

@@ -35,6 +35,10 @@ run_moves() {
   LEASEHOLD_MOVE_SEEDS="$seed..$((seed + 300))" run_tests --test interop careless_operator -- --nocapture
 }
 
+run_client_suite() {
+  build --bin transport-driver && run_script dev check/client-suite "$@"
+}
+
 run_scaling() {
   # The driver is also built for release, because a debug build's fixed costs would hide growth.
   build --release --bin transport-driver &&
@@ -79,6 +83,7 @@ part waiters/all run_tests --test cluster -- --ignored
 part sim-cases/all run_tests --test sim -- --ignored
 # Each test keeps two cores busy. Side by side, they exceed the libraries' own timeouts.
 part libraries/all run_tests --test interop -- --ignored --test-threads 1
+part libraries/client-restarts run_client_suite --scenarios 'restart-*'
 
 part runbooks/all run_tests --test manual -- --ignored
 part runbooks/sequences run_script release deploy/procedures --seed "$seed" --sequences 40

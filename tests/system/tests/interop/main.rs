@@ -15,4 +15,3 @@ mod redis_differential;
 mod rolling_restart;
 mod secured;
 mod tls_clients;
-mod transport;
