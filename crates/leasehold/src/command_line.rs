@@ -27,18 +27,6 @@ const NAME_VARIABLES: [&str; 3] = ["LEASEHOLD_NAMESPACE", "LEASEHOLD_DAPR_STORE"
 const LIST_VARIABLES: [&str; 4] =
     ["LEASEHOLD_ENDPOINTS", "LEASEHOLD_HTTP_ORIGINS", "LEASEHOLD_PEERS", "LEASEHOLD_TLS_NAMES"];
 
-/// Variables that hold paths. Unusual characters are allowed: a wrong path fails when it is opened.
-const PATH_VARIABLES: [&str; 8] = [
-    "LEASEHOLD_CONFIG",
-    "LEASEHOLD_CONSOLE_PASSWORD_FILE",
-    "LEASEHOLD_DATA_DIR",
-    "LEASEHOLD_SECRET_FILE",
-    "LEASEHOLD_TLS_CERT",
-    "LEASEHOLD_TLS_KEY",
-    "LEASEHOLD_TLS_CA",
-    "LEASEHOLD_TOKEN_FILE",
-];
-
 /// Variables that hold passwords. Any character is allowed, and errors never include the value.
 const SECRET_VARIABLES: [&str; 1] = ["LEASEHOLD_CONSOLE_PASSWORD"];
 
@@ -269,6 +257,10 @@ fn apply_env_defaults(
     })
 }
 
+fn takes_path(flag: &Arg) -> bool {
+    matches!(flag.get_value_names(), Some([name]) if name == "FILE" || name == "DIR")
+}
+
 fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) -> Result<Option<CleanedValue>, String> {
     let cleaned = match raw.to_str() {
         // Paths need not be UTF-8.
@@ -286,9 +278,8 @@ fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) ->
         Some(_) => {
             let verbatim = lookup(&(name.to_owned() + VERBATIM_SUFFIX));
             match settings::clean_env_value(raw, verbatim.as_ref()) {
-                Err(_) if PATH_VARIABLES.contains(&name) => {
-                    Some(CleanedValue { text: raw.clone(), removed_chars: None })
-                }
+                // Unusual characters are allowed in a path: a wrong one fails when it is opened.
+                Err(_) if takes_path(flag) => Some(CleanedValue { text: raw.clone(), removed_chars: None }),
                 Err(flaw) => return Err(flaw.to_string()),
                 Ok(cleaned) => cleaned.map(|CleanedText { text, removed: removed_chars }| CleanedValue {
                     text: text.into(),
@@ -298,7 +289,7 @@ fn parse_variable(flag: &Arg, name: &str, raw: &OsString, lookup: Lookup<'_>) ->
         }
     };
     // A pipe can be read only once, which clap does when it uses the default.
-    let is_pipe = |path: &Path| PATH_VARIABLES.contains(&name) && path.exists() && !path.is_file();
+    let is_pipe = |path: &Path| takes_path(flag) && path.exists() && !path.is_file();
     if let Some(value) = cleaned.as_ref().filter(|value| !is_pipe(value.text.as_ref())) {
         let mut argument = OsString::from(format!("--{}=", flag.get_long().unwrap_or_default()));
         argument.push(&value.text);

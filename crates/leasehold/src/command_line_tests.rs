@@ -94,6 +94,14 @@ fn invalid_variable_is_rejected_only_by_commands_that_use_it() {
 }
 
 #[test]
+fn every_variable_with_a_path_may_contain_a_dollar_sign() {
+    for variable in ["LEASEHOLD_DATA_DIR", "LEASEHOLD_REHEARSE_FROM", "LEASEHOLD_CLUSTER_SIZE_FILE"] {
+        assert_eq!(parse_with_env("serve", &[(variable, "/srv/$team/a")]).err(), None, "{variable}");
+    }
+    assert!(parse_with_env("serve", &[("LEASEHOLD_ADVERTISE", "$host:7400")]).is_err());
+}
+
+#[test]
 fn serve_records_source_of_each_setting() {
     let variables = [("LEASEHOLD_NODE_ID", "\"1\""), ("LEASEHOLD_DATA_DIR", "'d'"), ("LEASEHOLD_BOOTSTRAP", "yes ")];
     let CliCommand::Serve(args) = parse_with_env("serve --listen a:1", &variables).unwrap().subcommand else {
