@@ -21,7 +21,7 @@ from launcher.processes import CommandError
 from . import checks
 from .build import ROOT, TOOLCHAINS
 from .checks import Failure, Hang, Skipped
-from .selection import PassRecord, select_languages
+from .selection import select_languages
 from .suite import Options, Suite
 from .trial import ALL_APIS, MIXED, Scenario, Trial
 
@@ -36,7 +36,7 @@ def main(scenarios: Sequence[Scenario]) -> int:
     parser.add_argument("--list", action="store_true", help="list the scenarios")
     parser.add_argument("--languages", default=",".join(ALL_APIS), help="default: %(default)s")
     parser.add_argument("--scenarios", help="names or patterns, comma-separated (default: all that are not optional)")
-    parser.add_argument("--record", type=Path, metavar="FILE", help="what has passed; unchanged clients then run fewer scenarios")
+    parser.add_argument("--changed", metavar="LANGUAGES", help="those that run every scenario beyond the contract (default: all)")
     parser.add_argument("--checkout", type=path, default=ROOT, help="the checkout whose clients are built (default: this one)")
     parser.add_argument("--rust-driver", type=path, help="the Rust driver; without it, Rust is skipped")
     parser.add_argument("--released-server", type=path, metavar="FILE", help="the binary for the scenario released-server; may be .xz")
@@ -53,7 +53,8 @@ def main(scenarios: Sequence[Scenario]) -> int:
         return 0
 
     languages = list(dict.fromkeys(given.languages.split(",")))
-    if unknown := set(languages) - set(ALL_APIS):
+    changed = languages if given.changed is None else [name for name in given.changed.split(",") if name]
+    if unknown := {*languages, *changed} - set(ALL_APIS):
         parser.error(f"unknown language {unknown.pop()!r}: choose from {', '.join(ALL_APIS)}")
     names = {scenario.name for scenario in scenarios if not scenario.optional and not given.scenarios}
     for pattern in given.scenarios.split(",") if given.scenarios else []:
@@ -66,18 +67,15 @@ def main(scenarios: Sequence[Scenario]) -> int:
         parser.error(f"the server {str(binary)!r} does not exist: run `cargo build`, or set LEASEHOLD_BIN")
     if given.jobs < 1:
         parser.error("--jobs must be at least 1")
-    if given.record and (given.scenarios or given.checkout != ROOT):
-        parser.error("--record covers all scenarios with this checkout's clients: omit --scenarios and --checkout")
-    record = PassRecord(given.record, languages) if given.record else None
     processes.DEADLINE_S = given.deadline
     options = Options(binary, given.checkout, given.rust_driver, given.released_server, given.released_clients, given.verbose)
     try:
-        return asyncio.run(_run(options, [scenario for scenario in scenarios if scenario.name in names], languages, given.jobs, record))
+        return asyncio.run(_run(options, [scenario for scenario in scenarios if scenario.name in names], languages, changed, given.jobs))
     except (KeyboardInterrupt, asyncio.CancelledError):
         return 130
 
 
-async def _run(options: Options, scenarios: list[Scenario], languages: list[str], jobs: int, record: PassRecord | None) -> int:
+async def _run(options: Options, scenarios: list[Scenario], languages: list[str], changed: list[str], jobs: int) -> int:
     start, task = time.monotonic(), asyncio.current_task()
     assert task
     # The nodes of a local cluster have their own sessions, so only the cleanup ends them.
@@ -90,17 +88,14 @@ async def _run(options: Options, scenarios: list[Scenario], languages: list[str]
         runner.suite.languages = [name for name in languages if built[name]]
         # One language after another: that mixes scenarios that wait with those that compute, and spreads TLS handshakes over time.
         names = [*MIXED, *runner.suite.languages] if runner.suite.languages else []
-        changed = record.changed_languages() if record else languages
         if unchanged := [name for name in languages if name not in changed]:
-            print(f"unchanged since they last passed, so they share the scenarios beyond the contract: {', '.join(unchanged)}", flush=True)
+            print(f"unchanged, so each scenario beyond the contract runs in one of them at most: {', '.join(unchanged)}", flush=True)
         trials = [(scenario, name) for name in names for scenario in scenarios if name in select_languages(scenario, names, changed)]
         await runner.run_all([trial for trial in trials if not trial[0].runs_alone(trial[1])], jobs)
         await runner.run_all([trial for trial in trials if trial[0].runs_alone(trial[1])], 1)
     print(f"{runner.passed} passed, {len(runner.failed)} failed, {runner.skipped} skipped in {time.monotonic() - start:.0f} s")
     if runner.failed:
         print("failed:", ", ".join(runner.failed))
-    elif record:
-        record.save(runner.suite.languages)
     return 1 if runner.failed else 0
 
 
