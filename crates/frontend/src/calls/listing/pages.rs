@@ -8,44 +8,79 @@ use crate::error::{CallError, CallResult};
 /// Encoded size at which a page ends, even if it has fewer items than requested.
 const PAGE_BYTES_MAX: usize = 1 << 20;
 
-/// A page that is filled one item at a time. The state is locked anew for each item, and other tasks run in between.
+/// A page that is filled one item at a time.
 #[derive(Debug)]
 pub(in crate::calls) struct Page<M> {
     items: Vec<M>,
     items_max: usize,
     bytes: usize,
+    bytes_max: usize,
 }
 
 impl<M: Message> Page<M> {
     /// Creates a page that holds at most `items_max` items.
     pub(in crate::calls) fn new(items_max: usize) -> Self {
-        Self { items: Vec::new(), items_max, bytes: 0 }
+        Self::with_bytes_max(items_max, PAGE_BYTES_MAX)
+    }
+
+    pub(in crate::calls) fn with_bytes_max(items_max: usize, bytes_max: usize) -> Self {
+        Self { items: Vec::new(), items_max, bytes: 0, bytes_max }
+    }
+
+    /// Returns the encoded size of the items.
+    pub(in crate::calls) fn bytes(&self) -> usize {
+        self.bytes
     }
 
     fn is_full(&self) -> bool {
-        self.items.len() >= self.items_max || self.bytes >= PAGE_BYTES_MAX
+        self.items.len() >= self.items_max || self.bytes >= self.bytes_max
+    }
+
+    /// Returns the encoded size of the item.
+    fn push(&mut self, item: Option<M>) -> usize {
+        let bytes = item.as_ref().map_or(0, Message::encoded_len);
+        self.bytes += bytes;
+        self.items.extend(item);
+        bytes
     }
 
     /// Adds the item that `read` returns for each key, until the page is full. `read` returns `None` for an item that no
     /// longer exists. If keys are left, returns the last one that was read, after which the next page starts.
+    ///
+    /// Other tasks run between the items, so `read` must lock the state for each one.
     pub(in crate::calls) async fn fill<'k, K, F: Future<Output = CallResult<Option<M>>>>(
         &mut self,
         keys: &'k [K],
         read: impl Fn(&'k K) -> F,
     ) -> CallResult<Option<&'k K>> {
-        let (mut pacer, mut last_read) = (ReadPacer::default(), None);
+        let mut pacer = ReadPacer::default();
+        let mut last_read = None;
         for key in keys {
             if self.is_full() {
                 return Ok(last_read);
             }
-            let item = read(key).await?;
-            let bytes = item.as_ref().map_or(0, Message::encoded_len);
-            self.bytes += bytes;
-            self.items.extend(item);
+            let bytes = self.push(read(key).await?);
             pacer.record_bytes(bytes.max(1)).await;
             last_read = Some(key);
         }
         Ok(None)
+    }
+
+    /// Like [`Self::fill`], but does not yield, so that the caller can hold the state throughout.
+    pub(in crate::calls) fn fill_at_once<'k, K>(
+        &mut self,
+        keys: &'k [K],
+        read: impl Fn(&K) -> Option<M>,
+    ) -> Option<&'k K> {
+        let mut last_read = None;
+        for key in keys {
+            if self.is_full() {
+                return last_read;
+            }
+            self.push(read(key));
+            last_read = Some(key);
+        }
+        None
     }
 
     pub(in crate::calls) fn into_items(self) -> Vec<M> {

@@ -6,20 +6,19 @@
 use leasehold_consensus::ReadPacer;
 use leasehold_proto::v1;
 use leasehold_state_machine::{LockView, LogTime, StateMachine};
-use prost::Message;
 
 use super::ReadCalls;
 use super::locks::lock_info_at;
 use super::loss_ages::ReadPosition;
 use crate::auth::ClientContext;
+use crate::calls::listing::pages::Page;
 use crate::error::CallResult;
 
 /// Encoded size at which a page ends, even if it has fewer locks than requested. It fits 1,000 ordinary locks.
 const BYTES_MAX: usize = 192 << 10;
 
 pub(super) struct LockPage {
-    locks: Vec<v1::LockInfo>,
-    bytes: usize,
+    locks: Page<v1::LockInfo>,
     position: ReadPosition,
 }
 
@@ -34,30 +33,20 @@ impl LockPage {
         locks_max: usize,
         view: impl Fn(&K) -> Option<LockView>,
     ) -> (Self, Option<&'k K>) {
-        let mut page = Self { locks: Vec::new(), bytes: 0, position: ReadPosition::new(state, clock) };
-        let mut last_read = None;
-        for key in keys {
-            if page.locks.len() >= locks_max || page.bytes >= BYTES_MAX {
-                return (page, last_read);
-            }
-            if let Some(view) = view(key) {
-                let lock = lock_info_at(state, view, clock, client);
-                page.bytes += lock.encoded_len();
-                page.locks.push(lock);
-            }
-            last_read = Some(key);
-        }
-        (page, None)
+        let mut locks = Page::with_bytes_max(locks_max, BYTES_MAX);
+        let last_read = locks.fill_at_once(keys, |key| view(key).map(|view| lock_info_at(state, view, clock, client)));
+        (Self { locks, position: ReadPosition::new(state, clock) }, last_read)
     }
 }
 
 impl ReadCalls {
     /// Returns the locks of a page, after the calls that it has delayed have had their turn.
-    pub(super) async fn finish_page(&self, mut page: LockPage) -> CallResult<Vec<v1::LockInfo>> {
-        ReadPacer::default().record_bytes(page.bytes).await;
-        for lock in &mut page.locks {
+    pub(super) async fn finish_page(&self, page: LockPage) -> CallResult<Vec<v1::LockInfo>> {
+        ReadPacer::default().record_bytes(page.locks.bytes()).await;
+        let mut locks = page.locks.into_items();
+        for lock in &mut locks {
             self.correct_loss_age(lock.loss.as_mut(), page.position).await?;
         }
-        Ok(page.locks)
+        Ok(locks)
     }
 }
