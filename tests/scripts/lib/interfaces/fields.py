@@ -14,8 +14,8 @@ CHART_SCHEMA = "deploy/kubernetes/leasehold/values.schema.json"
 OPENAPI = "crates/frontend/src/http/v1/openapi.json"
 # The parts of a path in a schema that users do not write.
 KEYWORDS = re.compile(r"^/components/\w+|/content/.*?/schema|/(?:oneOf|anyOf|allOf|not|items|additionalProperties)(?=/)")
-# The crates that define the output of `-o json`.
-OUTPUT_CRATES = ("json", "commands", "command-io", "connection", "bench", "chaos", "redis-copy")
+# The crates that define the output of `-o json`, here or in the release.
+OUTPUT_CRATES = ("json", "commands", "command-io", "command-connection", "connection", "bench", "chaos", "redis-copy")
 # rustfmt indents the closing brace like the attribute.
 SERIALIZED_TYPE = re.compile(r"^( *)#\[derive\([^)]*\bSerialize\b[^{;]*\{\n(.*?)^\1\}", re.MULTILINE | re.DOTALL)
 FIELD = re.compile(r"((?:#\[[^\]]*\]\s*)*)(?:pub\S* )?(?:r#)?(\w+): ")
