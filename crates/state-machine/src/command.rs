@@ -1,6 +1,7 @@
 //! The commands stored in log entries.
 
 mod acquire;
+mod hold;
 mod update_grant;
 
 use std::collections::BTreeMap;
@@ -9,14 +10,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 pub use self::acquire::*;
+pub use self::hold::*;
 pub use self::update_grant::*;
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
-    LEVEL_CHANGE_LIMITS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS,
-    LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
-    LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime, PatternState, RedisMove, RedisSender,
-    RequestId, SetRedisMove, Setting, text,
+    LEVEL_CHANGE_LIMITS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_LOCK_CALLS, LEVEL_PATTERN_STATES,
+    LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
+    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime,
+    PatternState, RedisMove, RedisSender, RequestId, SetRedisMove, Setting, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -62,7 +64,8 @@ impl Command {
 
 tail!(Command { ..operation, 64 => redis_sender since LEVEL_REDIS_MOVES, });
 tail!(Operation:
-    Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, .. }) => acquire,
+    Operation::Acquire(acquire) => acquire,
+    Operation::Hold(hold) => hold,
     Operation::Release(release) => release,
     Operation::EndHold(end) => end,
     Operation::Restore(restore) => restore
@@ -141,6 +144,9 @@ pub enum Operation {
     /// Like [`Self::ChangeAccess`], but takes effect only if `version` is the current
     /// [`crate::StateMachine::access_version`] (M135).
     ConditionalChangeAccess { change: ChangeAccess, version: u64 },
+    /// Gives up the holds of `Lock` calls that have broken off, unless they are repeated soon (M138). Issued by nodes,
+    /// not by clients. At most [`crate::ABANDONED_HOLDS_MAX`].
+    AbandonHolds(Vec<AbandonedHold>),
 }
 
 impl Operation {
@@ -182,6 +188,7 @@ impl Operation {
             Self::SetRedisMove(change) => change.record.required_level(),
             Self::RaiseTokens { .. } => LEVEL_RAISE_TOKENS,
             Self::ConditionalChangeAccess { .. } => LEVEL_ACCESS_VERSIONS,
+            Self::AbandonHolds(_) => LEVEL_LOCK_CALLS,
         }
     }
 }
@@ -412,32 +419,6 @@ pub struct ForceRelease {
     /// The reason, which is recorded and reported to the former holder. Must not be empty.
     pub reason: String,
 }
-
-/// See [`Operation::Hold`]. The client repeats this one command to acquire the locks, keep its queue position, renew
-/// the lease and detect that the lease has ended. The outcomes are those of an acquire.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hold {
-    /// The underlying acquire, with [`LeaseRequest::Hold`]. Nodes derive the request id from the client's secret hold
-    /// id. The attempt number is the `send` field of the client's request; 0 means that the request counts as the
-    /// latest attempt.
-    pub acquire: Acquire,
-    /// The fencing token, if the client has already received one for this hold. If set, the command can only renew the
-    /// locks, never acquire them again.
-    pub token: Option<FencingToken>,
-}
-
-/// See [`Operation::EndHold`]. A hold that is ended before its first request arrives never acquires anything. The
-/// outcome is that of releasing a single lock: it reports failure if the locks were already lost, and failure without a
-/// reason if the id is unknown.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct EndHold {
-    pub request: RequestId,
-    /// As in [`Release`].
-    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
-    pub exit_status: Option<i32>,
-}
-
-tail!(EndHold { ..exit_status, });
 
 /// See [`Operation::ShortenGracePeriod`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

@@ -96,6 +96,8 @@ pub enum EventKind {
     /// A session ended. Emitted after the events for its grants and waits. A dedicated lease, which an acquire creates
     /// for itself, has no such event, because the events for its grants already signal its end.
     SessionEnded { lease: LeaseId, owner: Arc<str>, reason: LossReason },
+    /// The wait of a hold was abandoned (M138). A call that still serves it must repeat it. Watches do not report this.
+    WaitAbandoned { request: RequestId },
 }
 
 impl EventKind {
@@ -110,6 +112,7 @@ impl EventKind {
             | Self::ValueSet { lease, .. }
             | Self::SessionOpened { lease, .. }
             | Self::SessionEnded { lease, .. } => Some(*lease),
+            Self::WaitAbandoned { .. } => None,
         }
     }
 
@@ -122,7 +125,7 @@ impl EventKind {
             Self::GrantEnded { name, .. } | Self::Converted { name, .. } | Self::ValueSet { name, .. } => {
                 predicate(name)
             }
-            Self::SessionOpened { .. } | Self::SessionEnded { .. } => false,
+            Self::SessionOpened { .. } | Self::SessionEnded { .. } | Self::WaitAbandoned { .. } => false,
         }
     }
 }

@@ -154,8 +154,16 @@ pub const EARLY_RELEASE_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// Once the request table is filled to its capacity divided by this number, hold ids that are released early are
 /// retained only for [`REQUEST_RETENTION_MS`], so that they cannot fill the table.
 pub const EARLY_RELEASE_CAPACITY_DIVISOR: usize = 8;
+/// How long a request of `Lock` lasts while no call is known to serve it, in ms of log time: a grant until its
+/// confirmation, and an abandoned request until its repeat (M137, M138).
+///
+/// It must outlast an election, and a channel's move to another node. Together with the time to detect a dead node, it
+/// is how long that node's requests can block a lock. Changing it requires a new format level.
+pub const UNSERVED_MS_MAX: u64 = 3_000;
+/// Maximum number of holds in one [`crate::Operation::AbandonHolds`].
+pub const ABANDONED_HOLDS_MAX: usize = 1_024;
 /// The highest format level that this build can apply.
-pub const LEVEL_MAX: u32 = 9;
+pub const LEVEL_MAX: u32 = 10;
 /// The lowest format level. A new cluster starts at the highest level that all its initial members support.
 ///
 /// - Level 1: exclusive locks with their own leases
@@ -172,6 +180,7 @@ pub const LEVEL_MAX: u32 = 9;
 /// - Level 8: [`LEVEL_RAISE_TOKENS`] and [`LEVEL_FINISHED_MOVES`]
 /// - Level 9: [`LEVEL_ACCESS_VERSIONS`], [`LEVEL_METRICS_KEY`], [`LEVEL_DAPR_APP_IDS`] and
 ///   [`LEVEL_REPORTED_SUCCESS`]
+/// - Level 10: [`LEVEL_LOCK_CALLS`]
 pub const LEVEL_MIN: u32 = 1;
 /// The lowest format level at which a cluster serves clients. The levels below it exist only to replay old entries, and
 /// a cluster raises itself to this one (RULES.md, M73).
@@ -246,6 +255,9 @@ pub const LEVEL_METRICS_KEY: u32 = 9;
 pub const LEVEL_DAPR_APP_IDS: u32 = 9;
 /// From this level on, a change of access names the version that it read, so a delayed one is rejected.
 pub const LEVEL_ACCESS_VERSIONS: u32 = 9;
+/// From this level on, the state records which `Lock` call serves a hold, so that nodes can clean up after one that
+/// others may repeat. A token renews and ends only its own grant, and an unconfirmed grant expires without a trace.
+pub const LEVEL_LOCK_CALLS: u32 = 10;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

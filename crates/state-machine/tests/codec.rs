@@ -151,7 +151,7 @@ fn golden_operations() -> [(Operation, &'static [u8]); 17] {
     };
     let [namespace, user, details] = ["n", "u", "d"].map(String::from);
     let record = RedisMove { namespace, user, version: 7, owner: OwningSide::Redis, is_closed: true, details };
-    let end_hold = EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: Some(-9) };
+    let end_hold = EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: Some(-9), token: None };
     [
         (release(None), b"\x03\x01n\x01\x01a\x07\x00"),
         (release(Some(0)), b"\x03\x01n\x01\x01a\x07\x00\x01\x00"),
@@ -206,7 +206,8 @@ fn releases_updates_and_settings_have_the_documented_encoding() {
 
 #[test]
 fn redis_sender_follows_the_tail_of_the_operation() {
-    let operation = Operation::EndHold(EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: Some(3) });
+    let operation =
+        Operation::EndHold(EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: Some(3), token: None });
     let command =
         Command { redis_sender: Some(RedisSender { user_hash: 9, copy_version: 7 }), ..Command::new(operation) };
     let bytes = b"\x02\x00\x00\x13\x04\x05\x01\x06\x40\x01\x09\x07";

@@ -79,8 +79,8 @@ fn acquire_and_release_holds(log: &mut TestLog, rng: &mut StdRng, from: u64, to:
             let request = req_id(rng.random_range(0..HOLD_CLIENT_COUNT), rng.random_range(1..u64::MAX));
             let mut acquire = new_acquire(request, &[&format!("orders/{number:08}")], 30_000, Wait::Try);
             (acquire.owner, acquire.lease) = ("worker".to_owned(), LeaseRequest::Hold { ttl_ms: 30_000 });
-            holds.push(Operation::Hold(Hold { acquire, token: None }));
-            ends.push(Operation::EndHold(EndHold { request, exit_status: None }));
+            holds.push(Operation::Hold(Hold { acquire, token: None, call: None }));
+            ends.push(Operation::EndHold(EndHold { request, exit_status: None, token: None }));
         }
         log.apply_entry(first / 30, holds);
         log.apply_entry(first / 30, ends);

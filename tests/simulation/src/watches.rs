@@ -186,6 +186,7 @@ fn summarize(event: &Event) -> Vec<EventSummary> {
         EventKind::ValueSet { name, token, .. } => vec![summary(EventType::ValueSet, name, token.0, "")],
         EventKind::SessionOpened { owner, .. } => vec![summary(EventType::SessionOpened, "", 0, owner)],
         EventKind::SessionEnded { owner, .. } => vec![summary(EventType::SessionLost, "", 0, owner)],
+        EventKind::WaitAbandoned { .. } => Vec::new(),
     }
 }
 

@@ -77,7 +77,11 @@ impl DeferralFixture {
     /// Adds ended requests whose counters are `step` apart.
     fn end_holds(&self, client: u64, count: u64, step: u64) {
         self.apply((1..=count).map(|n| {
-            Operation::EndHold(EndHold { request: RequestId { client, counter: n * step }, exit_status: None })
+            Operation::EndHold(EndHold {
+                request: RequestId { client, counter: n * step },
+                exit_status: None,
+                token: None,
+            })
         }));
     }
 
@@ -139,8 +143,8 @@ async fn grants_and_releases_on_quiet_node_reach_sled_within_five_seconds() {
     let release = Release { namespace: "default".into(), locks, all_or_nothing: false, exit_status: None };
     apply_and_await_flush(Operation::Release(release)).await;
 
-    let hold = Hold { acquire: acquire("hold", 2, LeaseRequest::Hold { ttl_ms: 60_000 }), token: None };
-    let end = EndHold { request: hold.acquire.request, exit_status: None };
+    let hold = Hold { acquire: acquire("hold", 2, LeaseRequest::Hold { ttl_ms: 60_000 }), token: None, call: None };
+    let end = EndHold { request: hold.acquire.request, exit_status: None, token: None };
     assert!(matches!(apply_and_await_flush(Operation::Hold(hold)).await, Outcome::Granted(_)));
     apply_and_await_flush(Operation::EndHold(end)).await;
     stop.cancel();

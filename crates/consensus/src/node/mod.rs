@@ -1,9 +1,9 @@
 //! The `Node` handle that the APIs use. This layer assembles the other layers, runs their tasks, and serves peer
 //! requests.
 
+mod absent_members;
 pub(crate) mod cluster_size;
 mod disk;
-mod exited_members;
 mod health;
 mod init;
 mod log_compaction;

@@ -103,6 +103,7 @@ impl StateMachine {
             }
             Operation::Hold(hold) => self.apply_hold(hold),
             Operation::EndHold(end) => self.with_exit_status(end.exit_status, |this| this.end_hold(end)),
+            Operation::AbandonHolds(holds) => self.abandon_holds(holds),
             Operation::RaiseCounters(raise) => Ok(self.raise_counters(*raise)),
             Operation::RaiseTokens { minimum } => Ok(self.raise_tokens(*minimum)),
             Operation::ShortenGracePeriod(shorten) => Ok(self.shorten_grace_period(shorten.until)),

@@ -146,7 +146,8 @@ impl StateMachine {
             | Operation::RaiseCounters(_)
             | Operation::RaiseTokens { .. }
             | Operation::ShortenGracePeriod(_)
-            | Operation::AbandonAcquire(_) => Ok(()),
+            | Operation::AbandonAcquire(_)
+            | Operation::AbandonHolds(_) => Ok(()),
         }
     }
 

@@ -8,7 +8,7 @@ impl StateMachine {
     /// Returns whether the operation would wait for a lock that must be granted to another waiter first.
     #[must_use]
     pub fn would_queue_behind_waiter(&self, operation: &Operation) -> bool {
-        let (Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, token: None })) = operation else {
+        let (Operation::Acquire(acquire) | Operation::Hold(Hold { acquire, token: None, .. })) = operation else {
             return false;
         };
         let has_waiters = |key| self.tables.locks().get(key).is_some_and(|lock| lock.waiter_count() > 0);

@@ -35,7 +35,8 @@ impl StateMachine {
         let ahead = if claim.converted_token().is_some() { 0 } else { self.longest_queue_len(&claim.locks) };
         let id = WaiterId(self.tables.header().next_waiter);
         self.tables.header_mut().next_waiter += 1;
-        self.tables.insert_waiter(id, Waiter { claim, queued_at, deadline, dirty_state: DirtyState::default() });
+        let waiter = Waiter { claim, queued_at, deadline, serving_node: None, dirty_state: DirtyState::default() };
+        self.tables.insert_waiter(id, waiter);
         if let Some(principal_id) = self.acquiring_principal() {
             self.tables.set_waiter_owner(id, principal_id);
         }

@@ -29,7 +29,7 @@ impl StateMachine {
                 ExpiryItem::Lease(high, low) => {
                     let lease = LeaseId(u128::from(high) << 64 | u128::from(low));
                     budget = budget.saturating_sub(self.tables.close_lease_cost(lease));
-                    self.end_lease(lease, LossReason::Expired);
+                    self.expire_lease(lease);
                 }
                 ExpiryItem::Waiter(waiter) => self.end_waiter(waiter, LossReason::Expired, true),
                 ExpiryItem::Request(request) => {
@@ -58,7 +58,19 @@ impl StateMachine {
             && self.tables.leases().get(&lease).is_some_and(|lease| self.tables.is_due(lease.deadline))
         {
             self.consume_side_effect_budget(1 + self.tables.close_lease_cost(lease));
+            self.expire_lease(lease);
+        }
+    }
+
+    fn expire_lease(&mut self, lease: LeaseId) {
+        let Some(request) = self.unconfirmed_request(lease) else {
             self.end_lease(lease, LossReason::Expired);
+            return;
+        };
+        // No client has seen this grant, so it was no run, and its request may queue again (M137).
+        self.end_lease(lease, LossReason::Cancelled);
+        if let Some(slot) = self.tables.requests().find(&request) {
+            self.end_request(slot, LossReason::Expired, None);
         }
     }
 

@@ -14,6 +14,14 @@ use crate::{
     LEVEL_PERMIT_SLOTS, LeaseId, LeaseRequest, LogTime, LossReason, Mode, RequestId,
 };
 
+/// The wait that a grant ends.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct EndedWait {
+    pub(super) deadline: LogTime,
+    /// Whether a `Lock` call served it (M137).
+    pub(super) is_lock_call: bool,
+}
+
 impl StateMachine {
     /// Records the principal that owns a lease created by an acquire. A session already has an owner.
     pub(super) fn record_lease_owner(&mut self, request: LeaseRequest, lease: LeaseId, owner: Option<PrincipalId>) {
@@ -22,16 +30,16 @@ impl StateMachine {
         }
     }
 
-    /// Creates a grant for each lock, a lease if the request has no session, and the request record. If the request was
-    /// queued, `queued_until` is the deadline of its wait.
+    /// Creates a grant for each lock, a lease if the request has no session, and the request record. `wait` is set if the
+    /// request was queued.
     pub(super) fn grant_locks(
         &mut self,
         claim: Claim,
         attempt: Attempt,
         body_hash: Option<BodyHash>,
-        queued_until: Option<LogTime>,
+        wait: Option<EndedWait>,
     ) -> GrantOutcome {
-        let waited = queued_until.is_some();
+        let waited = wait.is_some();
         let first = FencingToken(self.tables.header().next_token);
         self.tables.header_mut().next_token += claim.locks.len() as u64;
         let lease = match claim.lease {
@@ -42,9 +50,13 @@ impl StateMachine {
             LeaseRequest::Hold { ttl_ms } => {
                 // The client may be gone, so cap the lease at the wait's deadline. If the client is alive, its next
                 // request extends the lease to the full TTL.
-                let deadline_max = queued_until.filter(|_| self.level() >= LEVEL_HOLD_SEND_ORDER);
+                let mut deadline_max = wait.filter(|_| self.level() >= LEVEL_HOLD_SEND_ORDER).map(|wait| wait.deadline);
+                let is_lock_call = wait.is_some_and(|wait| wait.is_lock_call);
+                if is_lock_call {
+                    deadline_max = deadline_max.map(|deadline| self.limit_while_unserved(deadline));
+                }
                 let is_unconfirmed =
-                    waited && claim.details.min_hold_ms > 0 && self.level() >= LEVEL_CONFIRMED_MIN_HOLD;
+                    is_lock_call || waited && claim.details.min_hold_ms > 0 && self.level() >= LEVEL_CONFIRMED_MIN_HOLD;
                 let renewal_state =
                     if is_unconfirmed { RenewalState::UNCONFIRMED_HOLD } else { RenewalState::HOLD_BIT };
                 self.create_lease(&claim, ttl_ms, deadline_max, renewal_state)

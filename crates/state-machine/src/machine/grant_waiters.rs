@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use super::grant::EndedWait;
 use super::state::StateMachine;
 use crate::LossReason;
 use crate::tables::keys::WaiterId;
@@ -63,10 +64,11 @@ impl StateMachine {
         let request = waiter.claim.request;
         let Some(existing) = self.tables.requests().get(&request) else { return };
         let (attempt, resent, body_hash) = (existing.attempt, existing.was_resent(), existing.body_hash);
+        let wait = EndedWait { deadline: waiter.deadline, is_lock_call: waiter.serving_node.is_some() };
         let lease_request = waiter.claim.lease;
         let granted = match waiter.claim.converted_token() {
             Some(token) => self.replace_grant(token, &waiter.claim, attempt, body_hash),
-            None => self.grant_locks(waiter.claim, attempt, body_hash, Some(waiter.deadline)),
+            None => self.grant_locks(waiter.claim, attempt, body_hash, Some(wait)),
         };
         self.add_grants_to_history(&granted, waited_ms);
         self.record_lease_owner(lease_request, granted.lease, owner);

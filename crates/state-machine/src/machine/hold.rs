@@ -12,8 +12,8 @@ use crate::tables::rows::{self, Request, RequestState};
 use crate::validate::{self, invalid_field};
 use crate::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS, LeaseRequest, LogTime,
-    LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOCK_CALLS, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS,
+    LeaseRequest, LogTime, LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 /// The attempt number under which the end of a hold is recorded. No attempt can supersede it.
@@ -31,11 +31,24 @@ impl StateMachine {
         self.tables.set_current_client(id.client);
         self.expire_request_if_due(id);
         self.grant_freed_locks();
+        let is_sole_call = hold.call.is_some_and(|call| self.is_sole_call(id, call));
+        let outcome = self.evaluate_hold(hold, ttl_ms);
+        if let Ok(outcome) = &outcome {
+            self.record_call(id, hold.call, is_sole_call, outcome);
+        }
+        outcome
+    }
+
+    fn evaluate_hold(&mut self, hold: &Hold, ttl_ms: u64) -> Result<Outcome, Rejection> {
+        let (acquire, id) = (&hold.acquire, hold.acquire.request);
         let existing = self.tables.requests().get(&id);
         if existing.is_some_and(|existing| !self.body_matches(existing, acquire, self.body_hash(acquire))) {
             return Err(Rejection::BodyMismatch);
         }
         match existing.map(|existing| (existing.attempt, existing.body_hash, &existing.state)) {
+            Some((_, _, state @ RequestState::Granted { .. })) if self.is_other_use(state, hold.token) => {
+                Err(self.not_held_rejection(hold))
+            }
             Some((_, _, RequestState::Granted { .. })) => self.renew_hold(id, ttl_ms),
             Some((attempt, body_hash, RequestState::Ended { reason, token, .. }))
                 if attempt == FINAL_ATTEMPT || token.is_some() =>
@@ -46,12 +59,30 @@ impl StateMachine {
                 Ok(Outcome::Ended(ended))
             }
             _ if hold.token.is_some() => Err(self.not_held_rejection(hold)),
+            // The node was paused in the middle of a call. The caller may have unlocked meanwhile (M139).
+            None if hold.call.is_some_and(|call| call.is_resumed) => Err(self.not_held_rejection(hold)),
             Some(_) if self.level() >= LEVEL_HOLD_SEND_ORDER => self.handle_hold_resend(acquire),
             // Below `LEVEL_HOLD_SEND_ORDER`, requests take effect in arrival order.
             Some((attempt, ..)) if acquire.attempt == 0 || acquire.wait != Wait::Try => {
                 self.acquire(&*with_attempt(acquire, (attempt + 1).min(FINAL_ATTEMPT - 1))?)
             }
             _ => self.acquire(&*with_attempt(acquire, acquire.attempt.max(1))?),
+        }
+    }
+
+    /// Returns whether `token` is from an earlier use of an id that now has this state (M140). An id can be used again
+    /// once its record has been removed.
+    fn is_other_use(&self, state: &RequestState, token: Option<FencingToken>) -> bool {
+        let Some(FencingToken(token)) = token.filter(|_| self.level() >= LEVEL_LOCK_CALLS) else { return false };
+        match *state {
+            RequestState::Granted { first_token, lock_count, .. } => {
+                !(first_token.0..first_token.0 + u64::from(lock_count)).contains(&token)
+            }
+            RequestState::Ended { token: Some(first_token), .. } => first_token.get() > token,
+            RequestState::Ended { token: None, .. }
+            | RequestState::Waiting { .. }
+            | RequestState::TryLockDenied { .. }
+            | RequestState::Rejected { .. } => true,
         }
     }
 
@@ -117,9 +148,13 @@ impl StateMachine {
     /// Builds the rejection for a client that once held the locks but whose request record has since been removed.
     fn not_held_rejection(&self, hold: &Hold) -> Rejection {
         let token = hold.token.unwrap_or_default();
-        let reason = self.tables.losses().get_by_token(token).map(|(_, loss)| loss.reason);
+        let reason = self.recorded_loss(token);
         let name = hold.acquire.locks.first().map(|lock| lock.name.clone()).unwrap_or_default();
         Rejection::NotHeld { token, name, reason }
+    }
+
+    fn recorded_loss(&self, token: FencingToken) -> Option<LossReason> {
+        self.tables.losses().get_by_token(token).map(|(_, loss)| loss.reason)
     }
 
     /// Ends a hold permanently; later attempts have no effect. A repeated command returns the same outcome.
@@ -131,6 +166,10 @@ impl StateMachine {
         self.grant_freed_locks();
         let lost_attempt = self.attempt_before_release_by_token(id);
         let existing = self.tables.requests().get(&id).cloned();
+        if existing.as_ref().is_some_and(|existing| self.is_other_use(&existing.state, end.token)) {
+            let reason = end.token.and_then(|token| self.recorded_loss(token));
+            return Ok(Outcome::Released(vec![ReleaseOutcome { released: false, reason, still_held: false }]));
+        }
         let body_hash = existing.as_ref().and_then(|existing| existing.body_hash);
         let (reason, token) = match existing.map(|existing| existing.state) {
             None => {

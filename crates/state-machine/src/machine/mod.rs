@@ -29,6 +29,7 @@ mod grant_lookup;
 mod grant_waiters;
 mod history;
 mod hold;
+mod lock_calls;
 mod lock_search;
 mod longest_lease;
 mod min_hold;

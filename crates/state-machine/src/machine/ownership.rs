@@ -66,7 +66,8 @@ impl StateMachine {
             | Operation::RaiseCounters(_)
             | Operation::RaiseTokens { .. }
             | Operation::ShortenGracePeriod(_)
-            | Operation::AbandonAcquire(_) => Ownership::NoPrincipal,
+            | Operation::AbandonAcquire(_)
+            | Operation::AbandonHolds(_) => Ownership::NoPrincipal,
         }
     }
 

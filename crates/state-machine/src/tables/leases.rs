@@ -3,11 +3,11 @@
 use super::deadlines::ExpiryItem;
 use super::keys::RowKey;
 use super::owners::{OwnerRow, PrincipalId};
-use super::rows::Lease;
+use super::rows::{Lease, RenewalState};
 use super::schema::Tables;
 use crate::containers::slab::SlotId;
 use crate::containers::table::Row;
-use crate::{LeaseId, LogTime};
+use crate::{LeaseId, LockCallId, LogTime};
 
 impl Tables {
     pub(crate) fn insert_lease(&mut self, id: LeaseId, mut lease: Lease) -> SlotId {
@@ -30,26 +30,50 @@ impl Tables {
         }
     }
 
+    /// Whoever renews a lease may rely on it, so the renewal also clears its `sole_call`.
     pub(crate) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
-        let slot = self.leases.find(&id).expect("a renewed lease exists");
-        let lease = &mut self.leases.row_mut(slot).value;
-        lease.dirty_state =
-            self.tracker.record_update(lease.dirty_state, || RowKey::Lease(id), || lease.encode(&self.namespaces));
+        let (slot, level) = (self.leases.find(&id).expect("a renewed lease exists"), self.header.level);
+        let lease = self.set_lease_deadline(slot, deadline);
+        lease.ttl_ms = ttl_ms;
+        lease.renewal_state = lease.renewal_state.after_renewal(level);
+        lease.sole_call = None;
+    }
+
+    pub(crate) fn set_sole_call(&mut self, slot: SlotId, call: LockCallId) {
+        self.change_lease(slot).sole_call = Some(call);
+    }
+
+    /// Makes the lease of a hold unconfirmed again, until `deadline`.
+    pub(crate) fn unconfirm_lease(&mut self, slot: SlotId, deadline: LogTime) {
+        let lease = self.set_lease_deadline(slot, deadline);
+        (lease.renewal_state, lease.sole_call) = (RenewalState::UNCONFIRMED_HOLD, None);
+    }
+
+    #[inline]
+    fn set_lease_deadline(&mut self, slot: SlotId, deadline: LogTime) -> &mut Lease {
+        let Row { key: id, value: lease } = self.leases.row_mut(slot);
         // A later deadline is indexed lazily, when the old one is reached.
         if deadline < lease.indexed_deadline {
-            self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::from_lease(id));
+            self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::from_lease(*id));
             lease.indexed_deadline = deadline;
         }
-        lease.ttl_ms = ttl_ms;
+        let lease = self.change_lease(slot);
         lease.deadline = deadline;
-        lease.renewal_state = lease.renewal_state.after_renewal(self.header.level);
+        lease
+    }
+
+    /// Records that a lease is about to change. An earlier deadline must also be indexed.
+    #[inline]
+    fn change_lease(&mut self, slot: SlotId) -> &mut Lease {
+        let Row { key: id, value: lease } = self.leases.row_mut(slot);
+        lease.dirty_state =
+            self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), || lease.encode(&self.namespaces));
+        lease
     }
 
     /// Counts a force-released grant. The next renewal reports the count to the holder.
     pub(crate) fn record_force_release(&mut self, slot: SlotId) {
-        let Row { key: id, value: lease } = self.leases.row_mut(slot);
-        lease.dirty_state =
-            self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), || lease.encode(&self.namespaces));
+        let lease = self.change_lease(slot);
         lease.force_release_count = lease.force_release_count.saturating_add(1);
     }
 

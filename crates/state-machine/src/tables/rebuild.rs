@@ -34,10 +34,10 @@ impl Tables {
 
     /// Adds a lease without indexing it.
     pub(super) fn restore_lease(&mut self, id: LeaseId, lease: StoredLease<'static>) {
-        let StoredLease { namespace, ttl_ms, deadline, renewal_state, force_release_count, session } = lease;
+        let StoredLease { namespace, ttl_ms, deadline, renewal_state, force_release_count, session, sole_call } = lease;
         let session = session.map(|session| Box::new(session.into_owned()));
         let lease = Lease::new(self.find_or_insert_namespace(&namespace), ttl_ms, deadline, renewal_state);
-        self.leases.insert_new(id, Lease { force_release_count, session, ..lease });
+        self.leases.insert_new(id, Lease { force_release_count, session, sole_call, ..lease });
     }
 
     fn rebuild_leases(&mut self) -> Result<(), RestoreError> {

@@ -18,9 +18,9 @@ use crate::codec::tail::tail;
 use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
 use crate::{
-    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_MIN, LEVEL_PATTERN_STATES, LEVEL_REDIS_MOVES,
-    LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LogTime, LossReason, Mode, RedisMove,
-    Rejection, ReplacedCluster, RequestId, Setting,
+    Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_LOCK_CALLS, LEVEL_MIN, LEVEL_PATTERN_STATES,
+    LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LockCallId, LogTime,
+    LossReason, Mode, RedisMove, Rejection, ReplacedCluster, RequestId, Setting,
 };
 
 /// Placeholder for the session ID in the `Actor` key of a hold (`LeaseRequest::Hold`). Each hold has its own lease, so
@@ -94,6 +94,8 @@ pub(crate) struct Lease {
     pub(crate) renewal_state: RenewalState,
     /// Number of this lease's grants that were force-released.
     pub(crate) force_release_count: u32,
+    /// The only `Lock` call that can have returned this lease's grant, if there is exactly one (M138).
+    pub(crate) sole_call: Option<LockCallId>,
     /// Set if the lease is a session, that is, one that a client opened explicitly.
     pub(crate) session: Option<Box<Session>>,
     pub(crate) grants: TokenList,
@@ -112,6 +114,7 @@ impl Lease {
             deadline,
             renewal_state,
             force_release_count: 0,
+            sole_call: None,
             session: None,
             grants: TokenList::Empty,
             indexed_deadline: LogTime(0),
@@ -139,8 +142,7 @@ impl RenewalState {
     /// Flag for a lease created by `LeaseRequest::Hold`. It stays set for the life of the lease. Like
     /// [`Self::CONFIRMED`], such a lease needs no confirmation, because every request from its client renews it.
     pub(crate) const HOLD_BIT: Self = Self(1 << 31);
-    /// A hold with a minimum that was granted after a wait and not renewed since. Its client has not received the grant
-    /// (M117).
+    /// A hold whose grant no node has returned, and that no node returns before it is renewed (M117, M137, M138).
     pub(crate) const UNCONFIRMED_HOLD: Self = Self(Self::HOLD_BIT.0 | Self::UNCONFIRMED.0);
 
     /// Returns whether this is the lease of a hold, which ends as soon as any of its grants ends.
@@ -237,11 +239,15 @@ pub(crate) struct Waiter {
     pub(crate) claim: Claim,
     pub(crate) queued_at: LogTime,
     pub(crate) deadline: LogTime,
+    /// The node that sent the latest request of this hold, if it did so for a `Lock` call.
+    #[serde(skip)]
+    pub(crate) serving_node: Option<u64>,
     #[serde(skip)]
     pub(crate) dirty_state: DirtyState,
 }
 
-tail!(Waiter: Waiter { claim: Claim { details: extras, .. }, .. } => extras);
+tail!(Claim { ..details, });
+tail!(Waiter { ..claim, 65 => serving_node since LEVEL_LOCK_CALLS, });
 
 /// The recorded state of a request ID.
 #[derive(Debug, Clone, PartialEq, Eq)]

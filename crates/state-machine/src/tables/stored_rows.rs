@@ -16,7 +16,9 @@ use super::rows::{Grant, Lease, RenewalState, Request, Session};
 use super::schema::{LeaseTable, NamespaceTable};
 use super::{locks::LockTable, requests::RequestTable};
 use crate::codec::tail::{self, tail};
-use crate::{LEVEL_PERMIT_SLOTS, LEVEL_SHARED_DETAILS, LeaseId, LogTime, Mode, RequestId};
+use crate::{
+    LEVEL_LOCK_CALLS, LEVEL_PERMIT_SLOTS, LEVEL_SHARED_DETAILS, LeaseId, LockCallId, LogTime, Mode, RequestId,
+};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StoredLease<'a> {
@@ -26,9 +28,11 @@ pub(crate) struct StoredLease<'a> {
     pub(crate) renewal_state: RenewalState,
     pub(crate) force_release_count: u32,
     pub(crate) session: Option<Cow<'a, Session>>,
+    #[serde(skip)]
+    pub(crate) sole_call: Option<LockCallId>,
 }
 
-tail!(StoredLease<'_> {});
+tail!(StoredLease<'_> { 1 => sole_call since LEVEL_LOCK_CALLS, });
 
 impl Lease {
     pub(crate) fn encode(&self, namespaces: &NamespaceTable) -> Vec<u8> {
@@ -39,6 +43,7 @@ impl Lease {
             renewal_state: self.renewal_state,
             force_release_count: self.force_release_count,
             session: self.session.as_deref().map(Cow::Borrowed),
+            sole_call: self.sole_call,
         })
     }
 }

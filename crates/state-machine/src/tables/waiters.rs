@@ -112,6 +112,15 @@ impl Tables {
         waiter.claim.lease = lease;
     }
 
+    pub(crate) fn set_serving_node(&mut self, id: WaiterId, node: Option<u64>) {
+        let waiter = self.waiters.get_mut(&id).expect("a queued hold has a waiter");
+        if waiter.serving_node != node {
+            waiter.dirty_state =
+                self.tracker.record_update(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(waiter));
+            waiter.serving_node = node;
+        }
+    }
+
     pub(crate) fn remove_waiter(&mut self, id: WaiterId) -> Option<Waiter> {
         let waiter = self.waiters.remove(&id)?;
         self.tracker.record_removal(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(&waiter));

@@ -62,7 +62,7 @@ fn status_applies_to_all_grants_of_a_hold_and_to_no_later_command() {
     log.apply(0, track("*"));
     let acquire = new_acquire(req_id(1, 1), &["a", "b"], 1_000, Wait::Try);
     let acquire = Acquire { lease: LeaseRequest::Hold { ttl_ms: 1_000 }, ..acquire };
-    let held = log.expect_granted(0, Operation::Hold(Hold { acquire, token: None })).grants[0].token;
+    let held = log.expect_granted(0, Operation::Hold(Hold { acquire, token: None, call: None })).grants[0].token;
     let token = log.expect_granted(0, try_lock(req_id(2, 1), "c", 1_000)).grants[0].token;
     let (namespace, name, change) = (NAMESPACE.into(), "c".into(), GrantChange::Release);
     let update = UpdateGrant { namespace, name, token, version: 0, change, latch: None };
@@ -138,7 +138,7 @@ fn hold_that_is_released_by_its_token_is_lost_from_level_9() {
         let request = req_id(1, 1);
         let acquire = new_acquire(request, &["a"], 1_000, Wait::Try);
         let acquire = Acquire { lease: LeaseRequest::Hold { ttl_ms: 1_000 }, ..acquire };
-        let hold = Operation::Hold(Hold { acquire, token: None });
+        let hold = Operation::Hold(Hold { acquire, token: None, call: None });
         let token = log.expect_granted(0, hold.clone()).grants[0].token;
         log.release(1, "a", token);
         assert_eq!(status(&log, "a").1, is_lost);
@@ -147,7 +147,7 @@ fn hold_that_is_released_by_its_token_is_lost_from_level_9() {
         // Neither a later request of the hold nor the first `EndHold` changes the result of the next one.
         for at in [2, 50_000, 100_000] {
             assert!(matches!(log.apply(at, hold.clone()), Outcome::Ended(_)));
-            assert_eq!(log.apply(at, Operation::EndHold(EndHold { request, exit_status: None })), ended);
+            assert_eq!(log.apply(at, Operation::EndHold(EndHold { request, exit_status: None, token: None })), ended);
             log.restore_from_rows(Bounds::default());
         }
     }

@@ -21,6 +21,7 @@ pub(crate) fn hold_request(
     Operation::Hold(Hold {
         acquire: Acquire { attempt: send_number, lease: LeaseRequest::Hold { ttl_ms }, ..acquire },
         token: None,
+        call: None,
     })
 }
 
@@ -33,7 +34,7 @@ fn try_hold(send_number: Attempt) -> Operation {
 }
 
 fn end_hold(log: &mut TestLog, at: u64) -> ReleaseOutcome {
-    match log.apply(at, Operation::EndHold(EndHold { request: HOLD_ID, exit_status: None })) {
+    match log.apply(at, Operation::EndHold(EndHold { request: HOLD_ID, exit_status: None, token: None })) {
         Outcome::Released(released) => released[0],
         other => panic!("not a release outcome: {other:?}"),
     }
@@ -138,7 +139,7 @@ fn ahead_count_includes_only_earlier_waiters() {
     };
     assert_eq!(ahead(&mut log, &[3, 4, 5, 6]), [0, 1, 2, 3]);
     assert_eq!(ahead(&mut log, &[6, 5, 4, 3]), [3, 2, 1, 0]);
-    log.apply(0, Operation::EndHold(EndHold { request: req_id(4, 1), exit_status: None }));
+    log.apply(0, Operation::EndHold(EndHold { request: req_id(4, 1), exit_status: None, token: None }));
     log.restore_from_rows(Bounds::default());
     assert_eq!(ahead(&mut log, &[3, 5, 6]), [0, 1, 2]);
 }
@@ -174,7 +175,7 @@ fn early_releases_cannot_fill_request_table() {
     let mut log =
         TestLog::bootstrapped_with_limits(Limits::default(), Bounds { requests_max: 80, ..Bounds::default() });
     for counter in 1..=80 {
-        log.apply(0, Operation::EndHold(EndHold { request: req_id(2, counter), exit_status: None }));
+        log.apply(0, Operation::EndHold(EndHold { request: req_id(2, counter), exit_status: None, token: None }));
     }
     log.tick(REQUEST_RETENTION_MS + 1);
     let is_known = |counter: &u64| log.machine.request_status(req_id(2, *counter)) != RequestView::Unknown;

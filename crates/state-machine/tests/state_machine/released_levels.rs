@@ -82,13 +82,15 @@ impl Generator {
         let (age, session) = (self.below(3) as usize, LeaseId(u128::from(self.below(2) + 1) << 64));
         let (request, grant) = (self.requests.iter().nth_back(age).cloned(), self.grants.iter().nth_back(age).cloned());
         let to_operation = |acquire: Acquire| match acquire.lease {
-            LeaseRequest::Hold { .. } => Operation::Hold(Hold { acquire, token: None }),
+            LeaseRequest::Hold { .. } => Operation::Hold(Hold { acquire, token: None, call: None }),
             _ => Operation::Acquire(acquire),
         };
         match (self.below(17), request, grant) {
             (0, Some(acquire), _) => to_operation(Acquire { attempt: self.pick(&[1, 2]), ..acquire }),
             (1, Some(acquire), _) => cancel(acquire.request, 1),
-            (2, Some(acquire), _) => Operation::EndHold(EndHold { request: acquire.request, exit_status: None }),
+            (2, Some(acquire), _) => {
+                Operation::EndHold(EndHold { request: acquire.request, exit_status: None, token: None })
+            }
             (3, _, Some((lock, _))) => release(&lock.name, lock.token),
             (4, _, Some((lock, _))) => force_release(&lock.name, lock.token),
             (5, _, Some((lock, _))) => Operation::UpdateGrant(Box::new(self.update(lock))),

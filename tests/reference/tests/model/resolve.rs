@@ -213,13 +213,13 @@ impl StepResolver {
                     None => self.new_hold(new_acquire, model),
                 };
                 let token = token.as_ref().map(|token| resolve_token(token, model).1);
-                Operation::Hold(Hold { acquire: Acquire { attempt: *send_number, ..acquire }, token })
+                Operation::Hold(Hold { acquire: Acquire { attempt: *send_number, ..acquire }, token, call: None })
             }
             Step::EndHold { nth_last, exit_status } => {
                 let index = nth_last
                     .and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last))
                     .unwrap_or(self.holds.len());
-                Operation::EndHold(EndHold { request: hold_id(index), exit_status: *exit_status })
+                Operation::EndHold(EndHold { request: hold_id(index), exit_status: *exit_status, token: None })
             }
             Step::AbortCall { nth_last } => self.calls.abort_call(*nth_last).unwrap_or(Operation::Tick),
             Step::CancelUnknown { client, counter_offset, attempt } => {

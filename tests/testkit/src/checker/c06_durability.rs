@@ -176,10 +176,11 @@ mod tests {
     #[test]
     fn renewal_and_release_of_a_hold_must_be_in_the_log() {
         let Operation::Acquire(acquire) = acquire_op("a", 1, 1, None) else { unreachable!() };
-        let renewal = Operation::Hold(Hold { acquire, token: Some(FencingToken(1)) });
+        let renewal = Operation::Hold(Hold { acquire, token: Some(FencingToken(1)), call: None });
         let history = |released| {
             let outcome = Outcome::Released(vec![ReleaseOutcome { released, reason: None, still_held: false }]);
-            let end = Operation::EndHold(EndHold { request: logged_request(request_id(1)), exit_status: None });
+            let end =
+                Operation::EndHold(EndHold { request: logged_request(request_id(1)), exit_status: None, token: None });
             let log = Fixture::default().log_bootstrap().log_entry(25, renewal.clone(), granted_outcome("a", 1));
             let fixture = log.log_entry(30, end, outcome).finish_node_log(1).with_grant("a", 1, 5, 12);
             fixture.with_renewal("a", 1, 24, 26).with_release("a", 1, 29, 31)

@@ -125,7 +125,10 @@ impl Replay {
                 self.wait_end_indexes.insert(request, Some(index));
                 self.ended_waits.insert((request, index));
             }
-            EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
+            EventKind::ValueSet { .. }
+            | EventKind::SessionOpened { .. }
+            | EventKind::SessionEnded { .. }
+            | EventKind::WaitAbandoned { .. } => {}
         }
     }
 

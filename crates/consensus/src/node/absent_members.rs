@@ -1,4 +1,4 @@
-//! Finds members whose process has exited.
+//! Finds members that have stopped responding, or whose process has exited.
 
 use std::collections::BTreeSet;
 
@@ -9,6 +9,16 @@ use crate::raft::membership;
 use crate::types::{NodeNumber, RaftId};
 
 impl Node {
+    /// Returns the other nodes that have not responded to a heartbeat for an election timeout. That is all of them on a
+    /// node that is not the leader, or has just become it.
+    #[must_use]
+    pub fn silent_members(&self) -> BTreeSet<NodeNumber> {
+        let (instance, silence) = (self.instance(), self.election_timeout());
+        let peers = membership::peers(&instance.raft).into_iter().map(|(id, _)| id);
+        let silent = peers.filter(|id| !instance.network.peer_stats.for_peer(*id).has_responded_within(silence));
+        silent.map(RaftId::number).collect()
+    }
+
     /// Returns the other nodes whose hosts refuse connections because no process is listening anymore. Excludes nodes
     /// that are merely unresponsive, and nodes that are rejoining with a new data directory.
     pub async fn exited_members(&self) -> Vec<NodeNumber> {
