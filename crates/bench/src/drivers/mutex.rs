@@ -5,8 +5,10 @@ use std::time::Duration;
 use leasehold_client::clock::Clock;
 use leasehold_command_io::exit::Failure;
 use leasehold_platform::net::Dialer;
+use leasehold_platform::random;
 use leasehold_proto::v1::mutex_service_client::MutexServiceClient;
 use leasehold_proto::v1::{MutexLockRequest, MutexUnlockRequest};
+use rand::RngExt;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
@@ -47,7 +49,7 @@ pub(super) async fn run_job(
     let stats = unary::run_clients(clients, &Schedule::starting_now(&clock, job.warm_up, job.duration, stop)).await?;
     for handle in handles {
         blocker
-            .unlock(MutexUnlockRequest { handle })
+            .unlock(MutexUnlockRequest { handle, ..Default::default() })
             .await
             .map_err(|status| Failure::unavailable(describe(&status)))?;
     }
@@ -69,9 +71,11 @@ impl UnaryClient for MutexClient {
                 let locked = self.stub.lock(lock_request(&state.lock_name, self.ttl, self.try_lock)).await;
                 locked.map(|locked| self.handle = locked.into_inner().handle).map(|()| Reply::Acquired)
             }
-            Request::Release => {
-                self.stub.unlock(MutexUnlockRequest { handle: self.handle.clone() }).await.map(|_| Reply::Released)
-            }
+            Request::Release => self
+                .stub
+                .unlock(MutexUnlockRequest { handle: self.handle.clone(), ..Default::default() })
+                .await
+                .map(|_| Reply::Released),
         };
         reply.or_else(|status| match status.code() {
             Code::Aborted => Ok(Reply::AlreadyHeld),
@@ -83,7 +87,15 @@ impl UnaryClient for MutexClient {
 
 fn lock_request(name: &str, ttl: Duration, try_lock: bool) -> MutexLockRequest {
     let ttl_ms = ttl.as_millis().try_into().unwrap_or(u32::MAX);
-    MutexLockRequest { name: name.to_owned(), ttl_ms, try_lock, owner: OWNER.to_owned(), ..Default::default() }
+    let request_id = format!("{:032x}", random::rng().random::<u128>());
+    MutexLockRequest {
+        name: name.to_owned(),
+        request_id,
+        ttl_ms,
+        try_lock,
+        owner: OWNER.to_owned(),
+        ..Default::default()
+    }
 }
 
 fn describe(status: &Status) -> String {

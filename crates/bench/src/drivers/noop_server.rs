@@ -41,6 +41,7 @@ impl MutexService for NoopMutexService {
             fencing_token: self.last_token.fetch_add(1, Ordering::Relaxed) + 1,
             renew_after_ms: ttl_ms / 3,
             valid_for_ms: ttl_ms,
+            slot: None,
         }))
     }
 

@@ -58,7 +58,10 @@ pub(crate) fn push_watch_events(event: &Event, name_filter: impl Fn(&str) -> boo
         EventKind::SessionEnded { owner, reason, .. } => {
             out.push(WatchEvent { reason: wire_reason(reason), ..base(EventType::SessionLost, "", owner) });
         }
-        EventKind::GrantEnded { .. } | EventKind::Converted { .. } | EventKind::ValueSet { .. } => {}
+        EventKind::GrantEnded { .. }
+        | EventKind::Converted { .. }
+        | EventKind::ValueSet { .. }
+        | EventKind::WaitAbandoned { .. } => {}
     }
 }
 

@@ -47,20 +47,22 @@ pub enum CallError {
         reason: String,
     },
     /// A `Lock` call did not get its lock.
-    #[error("lock '{name}' is busy")]
+    #[error("lock '{name}' is busy{detail}")]
     LockBusy {
         /// The name of the lock.
         name: String,
+        /// Who holds it, after a colon. Empty if that is unknown.
+        detail: String,
     },
-    /// The lock of a handle has been lost. This is final.
-    #[error("lock '{name}' is no longer held: {cause}")]
+    /// The lock of a handle or a request id has been lost. This is final.
+    #[error("{}: {cause}", describe_lost_lock(.name.as_deref()))]
     LockLost {
-        /// The name of the lock.
-        name: String,
+        /// The name of the lock, unless the call has only a request id.
+        name: Option<String>,
         /// How the grant ended.
         cause: String,
     },
-    /// A `Lock` call ended without a decision, and its request is being canceled.
+    /// A `Lock` call ended without a decision. Its request is removed, unless it is repeated.
     #[error("the lock was not acquired, because {cause}; repeat the call")]
     LockInterrupted {
         /// What ended the call.
@@ -261,6 +263,10 @@ fn format_revision(revision: &Revision) -> String {
         u32::MAX => format!("{} (entire revision)", revision.index),
         ordinal => format!("{}.{ordinal}", revision.index),
     }
+}
+
+fn describe_lost_lock(name: Option<&str>) -> String {
+    name.map_or_else(|| "the request holds no lock".into(), |name| format!("lock '{name}' is no longer held"))
 }
 
 fn describe_denial(denial: &Denial) -> String {

@@ -7,7 +7,7 @@ use tonic::{Request, Response, Result};
 use super::GrpcHandler;
 use super::unary::{begin_call, finish_call};
 use crate::accept::call_limits;
-use crate::calls::context::uncapped_deadline;
+use crate::calls::context::LockDeadlines;
 use crate::calls::locks::LockOptions;
 
 /// Set by a channel that retries a call under its retry policy.
@@ -18,15 +18,14 @@ impl MutexService for GrpcHandler {
     async fn lock(&self, request: Request<v1::MutexLockRequest>) -> Result<Response<v1::MutexLockResponse>> {
         let may_wait = !request.get_ref().try_lock;
         let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
-        let deadline = uncapped_deadline(request.metadata());
+        let deadlines = LockDeadlines::from_metadata(request.metadata());
+        let (wait_end, deadline) = deadlines.map(|deadlines| (deadlines.wait_end, deadlines.response)).unzip();
         let is_retry = request.metadata().contains_key(PREVIOUS_ATTEMPTS_HEADER);
         let (call, time, client, message) =
             begin_call(&self.calls, if may_wait { "lock_wait" } else { "try_lock" }, request);
-        let options = LockOptions { arrived_at: time.started_at(), wait_end: deadline, deadline, is_retry };
-        let locked = match permit {
-            Ok(_held_during_call) => self.calls.locks.lock_mutex(message, options, client).await,
-            Err(error) => Err(error),
-        };
+        let options = LockOptions { arrived_at: time.started_at(), wait_end, deadline, is_retry };
+        let room_to_wait = permit.as_ref().map(drop).map_err(Clone::clone);
+        let locked = self.calls.locks.lock_mutex(message, options, room_to_wait, client).await;
         finish_call(call, &client, locked)
     }
 

@@ -25,31 +25,54 @@ fn is_plainly_not_random(digits: &[u8; HOLD_ID_DIGITS]) -> bool {
     first_half == second_half || digits.chunk_by(u8::eq).count() <= PATTERN_RUNS_MAX
 }
 
-/// Derives the request id of a hold by hashing its id, so that the request id does not reveal the client's secret.
-pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
-    let mut digits = [0; HOLD_ID_DIGITS];
-    let mut count = 0;
-    // Accept common UUID notations, such as `{6F9619FF-8B86-D011-B42D-00CF4FC964FF}`.
-    for byte in id.trim().bytes().filter(|byte| !b"-{}".contains(byte)) {
-        if !byte.is_ascii_hexdigit() || count == HOLD_ID_DIGITS {
-            count = usize::MAX;
-            break;
+/// The secret id of a hold, as lower-case hexadecimal digits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct HoldSecret([u8; HOLD_ID_DIGITS]);
+
+impl HoldSecret {
+    /// An error names `field`, and never includes the id.
+    pub(super) fn parse(field: &str, id: &str) -> CallResult<Self> {
+        let mut digits = [0; HOLD_ID_DIGITS];
+        let mut count = 0;
+        // Accept common UUID notations, such as `{6F9619FF-8B86-D011-B42D-00CF4FC964FF}`.
+        for byte in id.trim().bytes().filter(|byte| !b"-{}".contains(byte)) {
+            if !byte.is_ascii_hexdigit() || count == HOLD_ID_DIGITS {
+                count = usize::MAX;
+                break;
+            }
+            digits[count] = byte.to_ascii_lowercase();
+            count += 1;
         }
-        digits[count] = byte.to_ascii_lowercase();
-        count += 1;
+        if count != HOLD_ID_DIGITS {
+            return Err(CallError::invalid(field, "must be 128 random bits: 32 hexadecimal digits, or a UUID"));
+        }
+        if is_plainly_not_random(&digits) {
+            let problem = "is not random, so two clients could hold the lock under it: generate 128 random bits for \
+                           each use of a lock";
+            return Err(CallError::invalid(field, problem));
+        }
+        Ok(Self(digits))
     }
-    if count != HOLD_ID_DIGITS {
-        // The id is a secret, so the error does not include it.
-        return Err(CallError::invalid("id", "must be 128 random bits: 32 hexadecimal digits, or a UUID"));
+
+    /// Derives the request id by hashing, so that it does not reveal the client's secret.
+    pub(super) fn request(&self) -> RequestId {
+        let hash = Sha256::new().chain_update(b"leasehold hold ").chain_update(self.0).finalize();
+        let u64_at = |offset: usize| u64::from_be_bytes(std::array::from_fn(|byte| hash[offset + byte]));
+        RequestId { client: id_ranges::hold_client_id(u64_at(0) as u16), counter: u64_at(8).max(1) }
     }
-    if is_plainly_not_random(&digits) {
-        let problem =
-            "is not random, so two clients could hold the lock under it: generate 128 random bits for each hold";
-        return Err(CallError::invalid("id", problem));
+
+    /// Returns whether these are the digits of a UUID of version 3 or 5 (RFC 9562).
+    pub(super) fn is_name_based_uuid(&self) -> bool {
+        b"35".contains(&self.0[12]) && b"89ab".contains(&self.0[16])
     }
-    let hash = Sha256::new().chain_update(b"leasehold hold ").chain_update(digits).finalize();
-    let u64_at = |offset: usize| u64::from_be_bytes(std::array::from_fn(|byte| hash[offset + byte]));
-    Ok(RequestId { client: id_ranges::hold_client_id(u64_at(0) as u16), counter: u64_at(8).max(1) })
+
+    pub(super) fn to_digits(self) -> String {
+        self.0.map(char::from).iter().collect()
+    }
+}
+
+pub(crate) fn hold_id(id: &str) -> CallResult<RequestId> {
+    Ok(HoldSecret::parse("id", id)?.request())
 }
 
 /// Builds a hold, whose limits are checked by admission.
@@ -86,7 +109,7 @@ pub(crate) fn hold_request(
         value: message.value.into(),
         min_hold_ms: message.min_hold_ms,
     };
-    Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)) })
+    Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)), call: None })
 }
 
 /// A waiting hold keeps its queue position for one TTL after each request.

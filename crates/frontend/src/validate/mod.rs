@@ -25,7 +25,7 @@ pub(crate) use self::acquire::acquire_request;
 pub(crate) use self::hold::{hold_id, hold_request, hold_wait};
 pub(crate) use self::lease::{open_session_request, renewals};
 pub(crate) use self::limits::limit_changes;
-pub(crate) use self::mutex::MutexHold;
+pub(crate) use self::mutex::{MutexHold, UnlockTarget};
 pub(crate) use self::rules::{check_acquire, check_reason as reason, check_value};
 pub(crate) use self::settings::setting_change;
 use crate::error::{CallError, CallResult};

@@ -91,6 +91,7 @@ fn estimated_bytes(event: &Event) -> usize {
         EventKind::Converted { name, owner, .. } => name.len() + owner.len(),
         EventKind::ValueSet { name, value, .. } => name.len() + value.len(),
         EventKind::SessionOpened { owner, .. } | EventKind::SessionEnded { owner, .. } => owner.len(),
+        EventKind::WaitAbandoned { .. } => 0,
     };
     size_of::<Event>() + event.namespace.len() + kind
 }

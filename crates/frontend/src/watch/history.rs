@@ -149,7 +149,10 @@ impl<'a> Timeline<'a> {
                 let entry = entry.unwrap_or_else(|| history_entry(Some(*old_token), owner, None));
                 self.end_entry(entry, LossReason::Converted, unix_ms);
             }
-            EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
+            EventKind::ValueSet { .. }
+            | EventKind::SessionOpened { .. }
+            | EventKind::SessionEnded { .. }
+            | EventKind::WaitAbandoned { .. } => {}
         }
     }
 

@@ -62,7 +62,10 @@ impl HistoryIndex {
             EventKind::GrantEnded { name, token, .. } | EventKind::Converted { name, old_token: token, .. } => {
                 self.ended.insert((hash(name), event.revision), self.open_grants.remove(token).unwrap_or_default());
             }
-            EventKind::ValueSet { .. } | EventKind::SessionOpened { .. } | EventKind::SessionEnded { .. } => {}
+            EventKind::ValueSet { .. }
+            | EventKind::SessionOpened { .. }
+            | EventKind::SessionEnded { .. }
+            | EventKind::WaitAbandoned { .. } => {}
         }
     }
 

@@ -5975,6 +5975,8 @@ pub mod hold_service_server {
 pub struct MutexLockRequest {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub request_id: ::prost::alloc::string::String,
     #[prost(uint32, tag = "2")]
     pub ttl_ms: u32,
     #[prost(bool, tag = "3")]
@@ -5987,6 +5989,10 @@ pub struct MutexLockRequest {
     pub shared: bool,
     #[prost(uint32, tag = "7")]
     pub limit: u32,
+    #[prost(bytes = "vec", tag = "9")]
+    pub value: ::prost::alloc::vec::Vec<u8>,
+    #[prost(uint32, tag = "10")]
+    pub min_hold_ms: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MutexLockResponse {
@@ -5998,6 +6004,8 @@ pub struct MutexLockResponse {
     pub renew_after_ms: u32,
     #[prost(uint32, tag = "4")]
     pub valid_for_ms: u32,
+    #[prost(uint32, optional, tag = "5")]
+    pub slot: ::core::option::Option<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MutexRenewRequest {
@@ -6015,6 +6023,10 @@ pub struct MutexRenewResponse {
 pub struct MutexUnlockRequest {
     #[prost(string, tag = "1")]
     pub handle: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub request_id: ::prost::alloc::string::String,
+    #[prost(int32, optional, tag = "3")]
+    pub exit_status: ::core::option::Option<i32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MutexUnlockResponse {}

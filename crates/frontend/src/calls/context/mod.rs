@@ -36,7 +36,7 @@ pub(crate) use self::read_barrier::state_lag_ms;
 pub(super) use self::redaction::{redact_lease_ids, redact_lock};
 pub(super) use self::submit::{Submit, SubmitReply, SubmitResult};
 pub(super) use self::time::POLL_TIMEOUT_MAX;
-pub(crate) use self::time::{CallTiming, uncapped_deadline};
+pub(crate) use self::time::{CallTiming, LockDeadlines};
 use crate::auth::PasswordRegistry;
 use crate::error::{CallError, CallResult};
 use crate::options::FrontendOptions;

@@ -13,6 +13,10 @@ pub(in crate::calls) const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// Maximum time by which a call ends before the client's deadline. The margin lets a response that explains the timeout
 /// reach the client in time.
 const DEADLINE_MARGIN_MAX: Duration = Duration::from_millis(100);
+/// What a `Lock` call allows for the round trip to a client on another continent.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(400);
+/// What a `Lock` call allows for the command with which it leaves the queue.
+const LAST_COMMAND_MAX: Duration = Duration::from_millis(200);
 
 /// The deadlines of one call. All of them are capped by the `call_max` option.
 #[derive(Debug, Clone, Copy)]
@@ -89,9 +93,25 @@ impl CallTiming {
     }
 }
 
-/// Returns the time by which a unary call must respond to meet its client's deadline, regardless of `call_max`.
-pub(crate) fn uncapped_deadline(metadata: &MetadataMap) -> Option<Instant> {
-    deadline_after(Duration::ZERO).checked_add(minus_margin(client_timeout(metadata)?))
+/// The times of a `Lock` call with a deadline, regardless of `call_max`.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct LockDeadlines {
+    /// When the call leaves the queue, which takes one more command.
+    pub(crate) wait_end: Instant,
+    /// The last time at which a response still reaches the client.
+    pub(crate) response: Instant,
+}
+
+impl LockDeadlines {
+    /// Reaching its deadline is a normal result of `Lock`, so the margin is wider than that of other calls. gRPC's C
+    /// core states up to 4 % more time than it waits, because it rounds up and reuses an earlier header.
+    pub(crate) fn from_metadata(metadata: &MetadataMap) -> Option<Self> {
+        let timeout = client_timeout(metadata)?;
+        let response = timeout - timeout / 25 - ROUND_TRIP_MAX.min(timeout / 10);
+        let wait = response - LAST_COMMAND_MAX.min(timeout / 20);
+        let now = deadline_after(Duration::ZERO);
+        Some(Self { wait_end: now.checked_add(wait)?, response: now.checked_add(response)? })
+    }
 }
 
 fn minus_margin(timeout: Duration) -> Duration {

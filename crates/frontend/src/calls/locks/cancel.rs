@@ -12,8 +12,8 @@
 //! since been renewed (`unless_renewed`). This protects a Redis client that got no reply: it may find over another
 //! connection that it holds the lock, extend the lock, and rely on it.
 //!
-//! **The holds of `Lock` calls.** Their cancel is retried in the same way. It also undoes a renewed grant, because only
-//! this node has the id, and so only this node can have renewed it.
+//! **The holds of `Lock` calls without an id.** Their cancel is retried in the same way. It also undoes a renewed grant, because only
+//! this node has the id, and so only this node can have renewed it. `abandon.rs` cleans up after a call with an id.
 
 use std::fmt;
 use std::pin::Pin;
@@ -32,8 +32,9 @@ use tracing::warn;
 use super::generated_ids::GeneratedId;
 use crate::calls::context::{Submit, SubmitResult};
 
-/// Maximum number of queued cancels. Further ones are dropped, and their waits or leases are left to expire.
-const QUEUED_CANCELS_MAX: usize = 65_536;
+/// Maximum number of queued cancels. Further ones are dropped, and their waits or leases are left to expire. It exceeds
+/// the default of `waits_max`, because all waiting calls may be aborted at once.
+pub(super) const QUEUED_CANCELS_MAX: usize = 262_144;
 /// Maximum number of concurrent cancels.
 const IN_FLIGHT_MAX: usize = 1_024;
 /// Maximum time that a cancel may delay shutdown.
@@ -77,7 +78,7 @@ enum AcquireState {
     Pending(PendingAcquire),
     /// This copy of the request was queued or granted.
     TookEffect,
-    /// The request is the hold of a `Lock` call, which arms the guard whenever the hold may be queued or granted.
+    /// The request is the hold of a `Lock` call without an id.
     NodeHold,
 }
 
@@ -131,12 +132,12 @@ impl CancelQueue {
         CancelGuard { queue: self.clone(), job: Some(job), is_armed: true }
     }
 
-    /// Creates a disarmed guard for the hold of a `Lock` call. Its cancel has the highest attempt number, so it also
+    /// Creates a guard for the hold of a `Lock` call without an id. Its cancel has the highest attempt number, so it also
     /// ends the requests that are still in flight. Unlike `EndHold`, it does not count as a run (M126).
     pub(crate) fn new_hold_guard(&self, request: RequestId) -> CancelGuard {
         let (attempt, acquire_state) = (Attempt::MAX, AcquireState::NodeHold);
         let job = CancelJob { request, attempt, generated_id: None, acquire_state };
-        CancelGuard { queue: self.clone(), job: Some(job), is_armed: false }
+        CancelGuard { queue: self.clone(), job: Some(job), is_armed: true }
     }
 }
 
@@ -153,10 +154,6 @@ pub(crate) struct CancelGuard {
 impl CancelGuard {
     pub(crate) fn disarm(mut self) {
         self.is_armed = false;
-    }
-
-    pub(crate) fn is_armed(&self) -> bool {
-        self.is_armed
     }
 
     /// Sets whether dropping the guard cancels the acquire.
@@ -258,15 +255,28 @@ async fn run_cancel_job<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeou
     let Some(operation) = job.cancel_operation() else { return };
     let client_can_cancel = job.generated_id.is_none() && !matches!(job.acquire_state, AcquireState::NodeHold);
     let final_deadline = client_can_cancel.then(|| deadline_after(timeouts.total));
+    if !submit_cleanup(&node, operation, timeouts.attempt, final_deadline).await {
+        warn!(request = %job.request, attempt = job.attempt, "gave up cancelling an interrupted call");
+    }
+}
+
+/// Submits a cleanup until it has an outcome or the node stops. Returns false if it gave up at `final_deadline`.
+pub(super) async fn submit_cleanup<S: Submit>(
+    node: &S,
+    operation: Operation,
+    attempt_timeout: Duration,
+    final_deadline: Option<Instant>,
+) -> bool {
     let mut backoff = INITIAL_BACKOFF;
     loop {
-        let deadline = deadline_after(timeouts.attempt);
+        let deadline = deadline_after(attempt_timeout);
         let deadline = final_deadline.map_or(deadline, |final_deadline| final_deadline.min(deadline));
         let server_delay = match node.submit(None.into(), operation.clone(), deadline).await {
-            Ok(_) | Err(SubmitError::Stopping) => return,
-            // These cannot occur: a cancel is small, needs no permission (M94), and exists at every format level
-            // that serves.
-            Err(SubmitError::TooLarge { .. } | SubmitError::Denied(_) | SubmitError::LevelTooLow { .. }) => return,
+            Ok(_) | Err(SubmitError::Stopping) => return true,
+            // A cleanup is small and needs no permission (M94). Below its format level, the request is left to expire.
+            Err(SubmitError::TooLarge { .. } | SubmitError::Denied(_) | SubmitError::LevelTooLow { .. }) => {
+                return true;
+            }
             Err(SubmitError::NoLeader { retry_after, .. }) => retry_after,
             Err(
                 SubmitError::NotReady { .. }
@@ -277,8 +287,7 @@ async fn run_cancel_job<S: Submit>(node: S, mut job: CancelJob, timeouts: Timeou
         };
         let delay = backoff.max(server_delay);
         if final_deadline.is_some_and(|final_deadline| time_until(final_deadline) <= delay) {
-            warn!(request = %job.request, attempt = job.attempt, "gave up cancelling an interrupted call");
-            return;
+            return false;
         }
         tokio::time::sleep(delay).await;
         backoff = (backoff * 2).min(BACKOFF_MAX);

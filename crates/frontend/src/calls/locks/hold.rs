@@ -15,8 +15,8 @@ use leasehold_proto::v1::hold_refused::Reason;
 use leasehold_proto::v1::hold_response::State;
 use leasehold_proto::v1::{self, EndHoldRequest};
 use leasehold_state_machine::{
-    EndHold, EndedOutcome, GrantOutcome, Hold, LeaseRequest, LogTime, LossReason, Operation, Outcome, Rejection,
-    RequestId, RequestView, StateMachine, Wait,
+    EndHold, EndedOutcome, FencingToken, GrantOutcome, Hold, LEVEL_LOCK_CALLS, LeaseRequest, LogTime, LossReason,
+    Operation, Outcome, Rejection, RequestId, RequestView, StateMachine, Wait,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -134,7 +134,8 @@ impl LockCalls {
         client: ClientContext,
     ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
-        let time = match self.admit_hold(&mut validated, time, &client).await {
+        let wait_max = validated.poll_timeout;
+        let time = match self.admit_hold(&mut validated, wait_max, time, &client).await {
             // Clients treat an error as the failure of a node, whereas `waiting` makes them repeat the request.
             Err(CallError::RateLimited { .. }) if validated.hold.acquire.wait != Wait::Try => {
                 return Ok(State::Waiting(v1::HoldWaiting::default()));
@@ -154,16 +155,17 @@ impl LockCalls {
         self.hold_state(&pending, submitted, &client)
     }
 
-    /// Confirms the admission of a hold that the local state did not admit. Returns the deadlines for the rest of the
-    /// call.
+    /// Confirms the admission of a hold that the local state did not admit, and waits for up to `wait_max` if it is
+    /// throttled. Returns the deadlines for the rest of the call.
     pub(super) async fn admit_hold(
         &self,
         validated: &mut ValidatedHold,
+        wait_max: Duration,
         mut time: CallTiming,
         client: &ClientContext,
     ) -> CallResult<CallTiming> {
-        if let ValidatedHold { is_admitted: false, hold, counted, poll_timeout, .. } = &*validated {
-            time = Box::pin(self.confirm_admission(Request::Hold(hold), counted, *poll_timeout, time, client)).await?;
+        if let ValidatedHold { is_admitted: false, hold, counted, .. } = &*validated {
+            time = Box::pin(self.confirm_admission(Request::Hold(hold), counted, wait_max, time, client)).await?;
             validated.is_admitted = true;
         }
         Ok(time)
@@ -343,18 +345,20 @@ impl LockCalls {
     }
 
     pub(crate) fn validate_end_hold(&self, message: &EndHoldRequest, client: &ClientContext) -> CallResult<Operation> {
-        self.prepare_end_hold(validate::hold_id(&message.id)?, message.exit_status, client)
+        self.prepare_end_hold(validate::hold_id(&message.id)?, None, message.exit_status, client)
     }
 
     pub(super) fn prepare_end_hold(
         &self,
         request: RequestId,
+        token: Option<FencingToken>,
         exit_status: Option<i32>,
         client: &ClientContext,
     ) -> CallResult<Operation> {
         self.admit_end(request, client)?;
         let exit_status = recordable_exit_status(exit_status, || self.context.state().level());
-        Ok(Operation::EndHold(EndHold { request, exit_status }))
+        let token = token.filter(|_| self.context.state().level() >= LEVEL_LOCK_CALLS);
+        Ok(Operation::EndHold(EndHold { request, exit_status, token }))
     }
 }
 

@@ -29,7 +29,7 @@ pub(crate) enum HoldUpdate {
     WaitEnded(LossReason),
     /// This node has been without a leader for longer than an election.
     NoLeader,
-    /// This node can no longer track the hold. The client must repeat its request.
+    /// This node can no longer track the hold, or its wait was abandoned. The client must repeat its request.
     Unknown,
 }
 
@@ -51,6 +51,9 @@ impl HoldSubscribers {
             }
             EventKind::WaitEnded { request, reason, .. } => {
                 table.notify(SubscriptionKey::Request(*request), || HoldUpdate::WaitEnded(*reason));
+            }
+            EventKind::WaitAbandoned { request } => {
+                table.notify(SubscriptionKey::Request(*request), || HoldUpdate::Unknown);
             }
             EventKind::GrantEnded { lease, reason, note, .. } => {
                 let lost = || HoldUpdate::Lost { reason: *reason, note: note.clone() };

@@ -4,10 +4,11 @@
 //!
 //! - `admission` classifies requests, and applies the policies that may reject or delay them.
 //! - `waits` tracks queued acquires, and describes what happens to them when the leader fails.
-//! - `cancel` cleans up after an acquire whose call was aborted.
+//! - `cancel` cleans up after an acquire whose call was aborted, and `abandon` after a `Lock` that may be repeated.
 //! - `renewal_batcher` batches many renewals into one command.
 //! - `by_owner` serves Redis and Dapr clients, which have no fencing tokens.
 
+mod abandon;
 mod acquire;
 mod admission;
 mod by_owner;
@@ -32,6 +33,7 @@ use leasehold_platform::random;
 use rand::RngExt;
 use tokio_util::sync::CancellationToken;
 
+use self::abandon::AbandonQueue;
 pub(crate) use self::acquire::{GuardedResponse, acquire_call_label};
 pub use self::admission::Policy;
 pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome, holder_summaries};
@@ -62,6 +64,7 @@ pub(crate) struct LockCalls {
     principal_rates: PrincipalRates,
     request_ids: Arc<RequestIdGenerator>,
     cancel_queue: CancelQueue,
+    abandon_queue: AbandonQueue,
     renewal_batcher: RenewalBatcher,
 }
 
@@ -79,9 +82,10 @@ impl LockCalls {
         let options = context.options();
         let timeouts = Timeouts { attempt: options.default_timeout, total: options.call_max };
         let cancel_queue = CancelQueue::start(node.clone(), timeouts, stop.clone());
+        let abandon_queue = AbandonQueue::start(node.clone(), stop.clone());
         let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
         let request_ids = RequestIdGenerator::new(node.id(), random::rng().random());
-        orphans::spawn_cleanup(node.clone(), request_ids.client_id(), stop.clone());
+        orphans::spawn_cleanup(node.clone(), request_ids.client_id(), abandon_queue.clone(), stop.clone());
         let memory_limit = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
         Arc::new(Self {
             context,
@@ -93,6 +97,7 @@ impl LockCalls {
             principal_rates: PrincipalRates::default(),
             request_ids,
             cancel_queue,
+            abandon_queue,
             renewal_batcher,
         })
     }

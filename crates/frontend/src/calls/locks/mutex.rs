@@ -4,6 +4,7 @@
 //! Each call fails at once on a node that has lost its cluster (`ping`). A plain gRPC channel cannot move a pending
 //! call, but it retries UNAVAILABLE on another node.
 
+mod busy;
 mod lock;
 mod validity;
 
@@ -21,7 +22,7 @@ use super::hold::end_hold_response;
 use crate::auth::ClientContext;
 use crate::calls::context::CallTiming;
 use crate::error::{CallError, CallResult};
-use crate::validate::MutexHold;
+use crate::validate::{MutexHold, UnlockTarget};
 
 impl LockCalls {
     /// Renews the hold of a handle.
@@ -37,6 +38,10 @@ impl LockCalls {
         let validated = self.prepare_hold(&self.context.state(), renewal, Duration::ZERO, &client)?;
         let name = hold.lock.name;
         match self.run_hold(validated, time, client).await {
+            // Below `LEVEL_LOCK_CALLS`, `apply` does not compare the token.
+            Ok(State::Held(held)) if held.grants[0].token != token.0 => {
+                Err(lost_error(Some(name), v1::LossReason::Unspecified, "", ""))
+            }
             Ok(State::Held(held)) => {
                 let validity = Validity::new(time.started_at(), time.started_at(), held.ttl_ms);
                 if validity.left().is_zero() {
@@ -48,7 +53,7 @@ impl LockCalls {
                     valid_for_ms: validity.valid_for_ms(),
                 })
             }
-            Ok(State::Lost(lost)) => Err(lost_error(name, lost.reason(), &lost.note)),
+            Ok(State::Lost(lost)) => Err(lost_error(Some(name), lost.reason(), &lost.note, "")),
             Ok(State::Waiting(_) | State::Refused(_)) => Err(CallError::UnexpectedOutcome { command: "Hold" }),
             // A handle repeats every field of the hold's first request, so the principal differs.
             Err(CallError::HoldMismatch) => {
@@ -58,32 +63,30 @@ impl LockCalls {
         }
     }
 
-    /// Ends the hold of a handle.
+    /// Ends the hold of a handle or a request id.
     pub(crate) async fn unlock_mutex(
         &self,
         message: v1::MutexUnlockRequest,
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::MutexUnlockResponse> {
-        let (hold, _) = MutexHold::from_handle(&message.handle, client.address)?;
+        let UnlockTarget { request, grant } = UnlockTarget::new(&message.handle, &message.request_id)?;
+        let (name, token) = grant.unzip();
         self.context.ping()?;
-        let end = self.prepare_end_hold(hold.request, None, &client)?;
+        let end = self.prepare_end_hold(request, token, message.exit_status, &client)?;
         let ended = end_hold_response(self.context.submit_audited(&client, end, time.deadline()).await)?;
-        if ended.released {
-            Ok(v1::MutexUnlockResponse {})
-        } else {
-            Err(lost_error(hold.lock.name, ended.reason(), ""))
-        }
+        if ended.released { Ok(v1::MutexUnlockResponse {}) } else { Err(lost_error(name, ended.reason(), "", "")) }
     }
 }
 
-/// `note` is the reason given for a force-release, or empty.
-fn lost_error(name: String, reason: v1::LossReason, note: &str) -> CallError {
+/// `note` is the reason given for a force-release, or empty. `remedy` ends the message.
+fn lost_error(name: Option<String>, reason: v1::LossReason, note: &str, remedy: &str) -> CallError {
     let cause = match reason {
         v1::LossReason::Expired => "it expired",
         v1::LossReason::Forced => "it was force-released",
         v1::LossReason::Unspecified => "the cluster has no record of it",
         _ => "it was released",
     };
-    CallError::LockLost { name, cause: if note.is_empty() { cause.to_owned() } else { format!("{cause} ({note})") } }
+    let cause = if note.is_empty() { format!("{cause}{remedy}") } else { format!("{cause} ({note}){remedy}") };
+    CallError::LockLost { name, cause }
 }

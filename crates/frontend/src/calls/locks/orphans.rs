@@ -15,6 +15,7 @@ use leasehold_state_machine::{Attempt, CancelAcquire, Operation, RequestId};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
+use super::abandon::AbandonQueue;
 use crate::validate::id_ranges::is_generated_by_node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -23,17 +24,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const POLLS_PER_CLEANUP: u32 = 4;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Spawns a task that cancels orphaned waits until `stop` is canceled.
-pub(super) fn spawn_cleanup(node: Node, own_client_id: u64, stop: CancellationToken) {
-    runtime::spawn(async move { stop.run_until_cancelled(run_cleanup(node, own_client_id)).await });
+/// Spawns a task that cancels orphaned waits, and abandons those of `Lock` calls, until `stop` is canceled.
+pub(super) fn spawn_cleanup(node: Node, own_client_id: u64, abandon_queue: AbandonQueue, stop: CancellationToken) {
+    runtime::spawn(stop.run_until_cancelled_owned(async move {
+        // The log may hold waits of an earlier process that are not applied yet.
+        while node.read_barrier(deadline_after(CANCEL_TIMEOUT)).await.is_err() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        tokio::join!(abandon_queue.monitor_members(&node), run_cleanup(node.clone(), own_client_id))
+    }));
 }
 
 async fn run_cleanup(node: Node, own_client_id: u64) {
     let id = node.id();
-    // The log may hold waits of an earlier process that are not applied yet.
-    while node.read_barrier(deadline_after(CANCEL_TIMEOUT)).await.is_err() {
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
     let orphans =
         node.state().waiting_requests_of(|client| client != own_client_id && is_generated_by_node(client, id));
     cancel_waits(&node, orphans).await;

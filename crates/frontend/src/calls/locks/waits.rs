@@ -109,7 +109,8 @@ impl WaitRegistry {
             | EventKind::Converted { .. }
             | EventKind::ValueSet { .. }
             | EventKind::SessionOpened { .. }
-            | EventKind::SessionEnded { .. } => {}
+            | EventKind::SessionEnded { .. }
+            | EventKind::WaitAbandoned { .. } => {}
         });
     }
 

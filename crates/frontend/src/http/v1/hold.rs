@@ -134,9 +134,13 @@ impl<'a> From<&'a State> for HoldJson<'a> {
 
 pub(super) fn parse_end_hold_request(mut fields: JsonFields) -> Result<v1::EndHoldRequest, CallError> {
     let id = fields.take_string("id")?;
-    let exit_status = fields.take("exit_status")?.and_then(|value| parse_exit_status(&value));
+    let exit_status = take_exit_status(&mut fields)?;
     fields.finish()?;
     Ok(v1::EndHoldRequest { id, exit_status })
+}
+
+pub(super) fn take_exit_status(fields: &mut JsonFields) -> Result<Option<i32>, CallError> {
+    Ok(fields.take("exit_status")?.and_then(|value| parse_exit_status(&value)))
 }
 
 /// An invalid status must neither keep the lock held nor count as a success, so it becomes -1. An empty one,

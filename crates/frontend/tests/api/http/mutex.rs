@@ -14,11 +14,13 @@ async fn only_yes_has_status_200() {
     let server = Server::start().await;
     let locked = call_ok(&server, "mutex/lock", json!({"name": "a"})).await;
     assert_eq!(locked["fencing_token"], server.get_lock("a").await.holders[0].token.to_string());
+    let message =
+        format!("lock 'a' is busy: held by '127.0.0.1' (token {})", server.get_lock("a").await.holders[0].token);
     for busy in [json!({"try_lock": true}), json!({"wait_ms": 0}), json!({"wait_ms": 1}), json!({"wait_ms": 300})] {
         let mut body = busy;
         body["name"] = "a".into();
         let response = call(&server, "mutex/lock", body).await;
-        assert_eq!((response.status, response.reason(), response.message()), (409, "LOCK_BUSY", "lock 'a' is busy"));
+        assert_eq!((response.status, response.reason(), response.message()), (409, "LOCK_BUSY", &*message));
     }
     let handle = json!({"handle": locked["handle"]});
     assert_eq!(call_ok(&server, "mutex/renew", handle.clone()).await["valid_for_ms"], 29_940);
@@ -28,6 +30,19 @@ async fn only_yes_has_status_200() {
     let lost = call(&server, "mutex/renew", handle).await;
     assert_eq!((lost.status, lost.reason()), (410, "LOCK_LOST"));
     assert_eq!(call(&server, "mutex/unlock", json!({"handle": null})).await.status, 400);
+}
+
+#[tokio::test]
+async fn request_id_repeats_and_unlocks_a_request() {
+    let server = Server::start().await;
+    let id = "6f9619ff-8b86-4011-b42d-00cf4fc964ff";
+    let request = json!({"name": "gpu", "request_id": id, "limit": 2, "value": "host:80", "min_hold_ms": 1});
+    let locked = call_ok(&server, "mutex/lock", request.clone()).await;
+    assert_eq!(call_ok(&server, "mutex/lock", request.clone()).await["handle"], locked["handle"]);
+    assert_eq!((&locked["slot"], &*server.get_lock("gpu").await.holders[0].value), (&json!(0), &b"host:80"[..]));
+    call_ok(&server, "mutex/unlock", json!({"request_id": id, "exit_status": "3"})).await;
+    let lost = call(&server, "mutex/lock", request).await;
+    assert_eq!((lost.status, lost.reason()), (410, "LOCK_LOST"));
 }
 
 #[tokio::test]

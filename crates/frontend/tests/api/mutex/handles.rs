@@ -111,7 +111,9 @@ async fn handle_gives_no_right_without_its_access_token() {
     {
         let renewed = client.renew(sent_by(principal, v1::MutexRenewRequest { handle: handle.clone() })).await;
         assert_eq!(renewed.map_or_else(|status| status.code(), |_| Code::Ok), expected, "{principal:?}");
-        let unlocked = client.unlock(sent_by(principal, v1::MutexUnlockRequest { handle: handle.clone() })).await;
+        let unlocked = client
+            .unlock(sent_by(principal, v1::MutexUnlockRequest { handle: handle.clone(), ..Default::default() }))
+            .await;
         assert_eq!(unlocked.map_or_else(|status| status.code(), |_| Code::Ok), expected, "{principal:?}");
     }
 }

@@ -1,6 +1,7 @@
 //! `MutexService`, whose calls succeed only for yes.
 
 mod handles;
+mod repeats;
 mod waits;
 
 use leasehold_consensus::runtime;
@@ -31,7 +32,7 @@ async fn renew(server: &Server, handle: &str) -> Result<v1::MutexRenewResponse, 
 }
 
 async fn unlock(server: &Server, handle: &str) -> Result<(), Status> {
-    let request = v1::MutexUnlockRequest { handle: handle.into() };
+    let request = v1::MutexUnlockRequest { handle: handle.into(), ..Default::default() };
     with_timeout(MutexServiceClient::new(server.channel()).unlock(request)).await.map(drop)
 }
 
@@ -80,6 +81,51 @@ async fn try_lock_of_held_lock_is_busy() {
     assert_busy(lock(&server, try_lock_request("a")).await);
     assert_eq!(server.queue_length("a"), 0);
     lock(&server, v1::MutexLockRequest { namespace: "other".into(), ..try_lock_request("a") }).await.unwrap();
+}
+
+#[tokio::test]
+async fn busy_names_the_holder_after_a_try_and_after_a_wait() {
+    let server = Server::start().await;
+    let holder = lock(&server, v1::MutexLockRequest { owner: "host-1".into(), ..lock_request("a") }).await.unwrap();
+    let mut waiting = lock_request("a").into_request();
+    waiting.set_timeout(std::time::Duration::from_secs(2));
+    for request in [try_lock_request("a").into_request(), waiting] {
+        let message = format!("lock 'a' is busy: held by 'host-1' (token {})", holder.fencing_token);
+        assert_eq!(lock(&server, request).await.unwrap_err().message(), message);
+    }
+}
+
+#[tokio::test]
+async fn permit_has_the_lowest_free_slot() {
+    let server = Server::start().await;
+    let permit = || lock(&server, v1::MutexLockRequest { limit: 3, ..lock_request("gpu") });
+    let (first, second) = (permit().await.unwrap(), permit().await.unwrap());
+    unlock(&server, &first.handle).await.unwrap();
+    assert_eq!([first.slot, second.slot, permit().await.unwrap().slot], [Some(0), Some(1), Some(0)]);
+    assert_eq!(lock(&server, lock_request("a")).await.unwrap().slot, None);
+}
+
+#[tokio::test]
+async fn value_and_minimum_hold_last_through_a_renewal() {
+    let server = Server::start().await;
+    let request = v1::MutexLockRequest { value: b"10.0.0.1:80".into(), min_hold_ms: 600_000, ..lock_request("a") };
+    let locked = lock(&server, request).await.unwrap();
+    renew(&server, &locked.handle).await.unwrap();
+    assert_eq!(server.get_lock("a").await.holders[0].value, b"10.0.0.1:80");
+    unlock(&server, &locked.handle).await.unwrap();
+    let busy = lock(&server, try_lock_request("a")).await.unwrap_err();
+    assert!(busy.message().starts_with("lock 'a' is busy: its minimum hold ends in "), "{busy}");
+}
+
+#[tokio::test]
+async fn unlock_records_the_exit_status() {
+    let server = Server::start().await;
+    let handle = lock(&server, lock_request("a")).await.unwrap().handle;
+    let request = v1::MutexUnlockRequest { handle, exit_status: Some(3), ..Default::default() };
+    with_timeout(MutexServiceClient::new(server.channel()).unlock(request)).await.unwrap();
+    let request = v1::HistoryRequest { name: "a".into(), ..Default::default() };
+    let mut locks = v1::lock_service_client::LockServiceClient::new(server.channel());
+    assert_eq!(with_timeout(locks.history(request)).await.unwrap().into_inner().entries[0].exit_status, Some(3));
 }
 
 #[tokio::test]

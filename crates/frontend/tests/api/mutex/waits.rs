@@ -5,8 +5,10 @@ use std::time::Duration;
 use leasehold_consensus::clock::deadline_after;
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
-use tonic::{Code, IntoRequest};
+use leasehold_proto::v1::mutex_service_client::MutexServiceClient;
+use tonic::{Code, IntoRequest, Response};
 
+use super::repeats::ID;
 use super::{assert_busy, is_held, lock, lock_request, renew, spawn_lock, unlock};
 use crate::server::{Server, code_and_reason, eventually, with_timeout};
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
@@ -14,12 +16,12 @@ use crate::three_nodes::{LinkState, ThreeNodeCluster};
 /// Longer than `eventually` waits, so a lock that becomes free has not simply expired.
 const LONG_TTL_MS: u32 = 300_000;
 
-fn long_lock_request(name: &str) -> v1::MutexLockRequest {
+pub(super) fn long_lock_request(name: &str) -> v1::MutexLockRequest {
     v1::MutexLockRequest { ttl_ms: LONG_TTL_MS, ..lock_request(name) }
 }
 
 /// Gives the node time to clean up, but far too little for a request to expire.
-async fn settle(server: &Server) {
+pub(super) async fn settle(server: &Server) {
     tokio::time::sleep(Duration::from_millis(200)).await;
     server.node.read_barrier(deadline_after(Duration::from_secs(5))).await.unwrap();
 }
@@ -32,7 +34,7 @@ async fn wait_outlasts_the_ttl_and_call_max_and_keeps_its_position() {
     let sent_at = deadline_after(Duration::ZERO);
     let first = spawn_lock(&server, v1::MutexLockRequest { ttl_ms: 3_000, ..lock_request("a") }).await;
     let second = spawn_lock(&server, long_lock_request("a")).await;
-    // The grant comes late in one of the node's polls, which last a third of the TTL.
+    // The grant comes late between two of the node's requests, long after a TTL has passed.
     tokio::time::sleep_until(sent_at + Duration::from_millis(8_800)).await;
     unlock(&server, &holder.handle).await.unwrap();
     let locked = with_timeout(first).await.unwrap().unwrap();
@@ -50,14 +52,14 @@ async fn wait_outlasts_the_ttl_and_call_max_and_keeps_its_position() {
 async fn wait_ends_as_busy_at_the_deadline_and_leaves_the_queue() {
     let server = Server::start().await;
     lock(&server, long_lock_request("a")).await.unwrap();
-    // With the short TTL, the wait takes several polls.
-    for ttl_ms in [LONG_TTL_MS, 1_000] {
-        let mut request = v1::MutexLockRequest { ttl_ms, ..lock_request("a") }.into_request();
-        request.set_timeout(Duration::from_secs(2));
-        let earliest_end = deadline_after(Duration::from_millis(1_900));
-        assert_busy(lock(&server, request).await);
-        assert!(deadline_after(Duration::ZERO) >= earliest_end);
-        settle(&server).await;
+    // The client may really wait 4 % less than it states, and the response needs time to reach it.
+    for (timeout_ms, expected_ms, request_id) in [(2_000, 1_600..1_720, ""), (25_000, 23_300..23_600, ID)] {
+        let mut request = v1::MutexLockRequest { request_id: request_id.into(), ..lock_request("a") }.into_request();
+        request.set_timeout(Duration::from_millis(timeout_ms));
+        let sent_at = deadline_after(Duration::ZERO);
+        assert_busy(MutexServiceClient::new(server.channel()).lock(request).await.map(Response::into_inner));
+        let waited = deadline_after(Duration::ZERO) - sent_at;
+        assert!(expected_ms.contains(&waited.as_millis()), "{waited:?} of {timeout_ms} ms");
         assert_eq!(server.queue_length("a"), 0);
     }
 }
@@ -90,7 +92,7 @@ async fn grant_that_the_call_did_not_return_is_cancelled() {
 async fn unlock_near_the_deadline_of_a_waiter_never_orphans_the_lock() {
     let server = Server::start().await;
     let mut grants = 0;
-    let unlock_times_ms = (860..1_020).step_by(4);
+    let unlock_times_ms = (760..1_020).step_by(4);
     for unlock_ms in unlock_times_ms.clone() {
         let holder = lock(&server, long_lock_request("a")).await.unwrap();
         let mut request = long_lock_request("a").into_request();
@@ -136,4 +138,39 @@ async fn node_without_leader_ends_the_wait_and_removes_it_later() {
     let expires_at = deadline_after(Duration::from_secs(10));
     eventually("the waiter is removed", || leader.queue_length("a") == 0).await;
     assert!(deadline_after(Duration::ZERO) < expires_at);
+}
+
+#[tokio::test]
+async fn waiters_at_the_limit_do_not_keep_a_caller_from_a_free_lock() {
+    let server = Server::start_with(FrontendOptions { waits_max: 1, ..Default::default() }).await;
+    lock(&server, long_lock_request("a")).await.unwrap();
+    let _waiter = spawn_lock(&server, long_lock_request("a")).await;
+    let rejected = lock(&server, lock_request("a")).await;
+    assert_eq!(code_and_reason(rejected), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
+    lock(&server, lock_request("b")).await.unwrap();
+    assert_eq!(server.queue_length("a"), 1);
+}
+
+#[tokio::test]
+async fn waiters_of_a_silent_node_block_a_lock_only_briefly() {
+    for is_shared in [false, true] {
+        let nodes = ThreeNodeCluster::start(FrontendOptions::default()).await;
+        let (leader, follower) = (&nodes.leader.server, &nodes.follower.server);
+        let live_request = v1::MutexLockRequest { shared: is_shared, ..long_lock_request("a") };
+        let holder = lock(leader, live_request.clone()).await.unwrap();
+        for request_id in ["", ID, "", ""] {
+            spawn_lock(follower, v1::MutexLockRequest { request_id: request_id.into(), ..long_lock_request("a") })
+                .await;
+        }
+        let live = spawn_lock(leader, live_request).await;
+        nodes.follower.link.send_replace(LinkState::Stalled);
+        // The leader needs an election timeout to notice, which is longer here than the default of 0.4 s.
+        let latest = deadline_after(leader.node.election_timeout() + Duration::from_millis(3_600));
+        // A reader is blocked by the writers ahead of it, even if none of them is ever granted.
+        if !is_shared {
+            unlock(leader, &holder.handle).await.unwrap();
+        }
+        with_timeout(live).await.unwrap().unwrap();
+        assert!(deadline_after(Duration::ZERO) <= latest);
+    }
 }

@@ -241,7 +241,7 @@ impl Probe<'_> {
                 client.call_grpc::<_, ()>("MutexService/Renew", renew).await.is_some()
             }
             "Mutex.Unlock" => {
-                let unlock = v1::MutexUnlockRequest { handle: self.prepare_handle().await };
+                let unlock = v1::MutexUnlockRequest { handle: self.prepare_handle().await, ..Default::default() };
                 client.call_grpc::<_, ()>("MutexService/Unlock", unlock).await.is_some()
             }
             "Hold" => {

@@ -1,0 +1,82 @@
+//! Cleans up the holds of `Lock` calls that have broken off, or whose node has (RULES.md, M138).
+//!
+//! An abandoned hold expires unless a call repeats it, and every call that still serves it does so at once. None of the
+//! judgements here therefore has to be right: it is safe to abandon any wait at any time.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use leasehold_consensus::{Node, runtime};
+use leasehold_state_machine::{ABANDONED_HOLDS_MAX, AbandonedHold, Operation};
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use super::cancel::{QUEUED_CANCELS_MAX, submit_cleanup};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// Number of polls between two cleanups for a member that stays silent. A request may have been in flight at the first.
+const POLLS_PER_CLEANUP: u32 = 4;
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The holds that this node is about to abandon.
+#[derive(Debug, Clone)]
+pub(super) struct AbandonQueue(mpsc::Sender<AbandonedHold>);
+
+impl AbandonQueue {
+    /// Starts the background task that submits the holds, until `stop` is canceled.
+    pub(super) fn start(node: Node, stop: CancellationToken) -> Self {
+        let (sender, holds) = mpsc::channel(QUEUED_CANCELS_MAX);
+        runtime::spawn(stop.run_until_cancelled_owned(submit_batches(node, holds)));
+        Self(sender)
+    }
+
+    pub(super) fn push(&self, hold: AbandonedHold) {
+        // A closed queue means that the node is shutting down. The leader then cleans up after it.
+        if let Err(mpsc::error::TrySendError::Full(hold)) = self.0.try_send(hold) {
+            warn!(request = %hold.request, limit = QUEUED_CANCELS_MAX, "cleanup queue is full: left a request to expire");
+        }
+    }
+
+    /// Abandons the waits of this node's earlier process, which the leader may have missed if the restart was quick.
+    /// From then on, abandons those of silent members while this node leads. The node must have caught up with the log.
+    pub(super) async fn monitor_members(&self, node: &Node) {
+        self.abandon_waits_of(node, node.id());
+        let mut silent_polls = BTreeMap::new();
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if *node.watch_leader().borrow() != Some(node.id()) {
+                silent_polls.clear();
+                continue;
+            }
+            let silent = node.silent_members();
+            silent_polls.retain(|member, _| silent.contains(member));
+            for member in silent {
+                let polls = silent_polls.entry(member).and_modify(|polls| *polls += 1).or_insert(0_u32);
+                // Not at the first poll, when a new leader may not have heard from any member yet.
+                if *polls % POLLS_PER_CLEANUP == 1 {
+                    self.abandon_waits_of(node, member);
+                }
+            }
+        }
+    }
+
+    fn abandon_waits_of(&self, node: &Node, member: u64) {
+        let holds = node.state().holds_served_by(member);
+        if !holds.is_empty() {
+            info!(
+                node = member,
+                waits = holds.len(),
+                "a node has stopped serving Lock calls: removing those that are not repeated"
+            );
+        }
+        holds.into_iter().for_each(|request| self.push(AbandonedHold { request, call: None }));
+    }
+}
+
+async fn submit_batches(node: Node, mut holds: mpsc::Receiver<AbandonedHold>) {
+    let mut batch = Vec::new();
+    while holds.recv_many(&mut batch, ABANDONED_HOLDS_MAX).await > 0 {
+        submit_cleanup(&node, Operation::AbandonHolds(std::mem::take(&mut batch)), ATTEMPT_TIMEOUT, None).await;
+    }
+}
