@@ -6,9 +6,12 @@ use std::{env, fs, io};
 
 /// The source paths that are hashed into the build id. A change to any of them rebuilds this crate anyway, so the build
 /// id causes no extra rebuilds.
-const SOURCE_PATHS: [&str; 17] = [
+const SOURCE_PATHS: [&str; 20] = [
     "../../Cargo.lock",
+    "../bench/src",
     "../chaos/src",
+    "../checker/src",
+    "../client/src",
     "../command-io/src",
     "../commands/src",
     "../command-connection/src",
