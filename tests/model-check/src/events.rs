@@ -69,7 +69,7 @@ pub(super) fn handle_events(run: &Context, state: &mut State, before: &MachineVi
                     run.coverage.record(CoveragePoint::LeaseExpired);
                 }
             }
-            EventKind::Converted { .. } | EventKind::ValueSet { .. } => {}
+            EventKind::Converted { .. } | EventKind::ValueSet { .. } | EventKind::WaitAbandoned { .. } => {}
         }
     }
     if granted_waiter_count > 1 {

@@ -201,6 +201,7 @@ impl Model {
             | Operation::RaiseTokens { .. }
             | Operation::ShortenGracePeriod(_)
             | Operation::AbandonAcquire(_)
+            | Operation::AbandonHolds(_)
             | Operation::Renew(_)
             | Operation::ConditionalRenew(_)
             | Operation::ConditionalChangeAccess { .. }

@@ -168,7 +168,8 @@ impl Model {
         }
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try-lock never waits") };
         let deadline = self.now + wait_ms;
-        let waiter = Waiter { claim, queued_at: self.now, deadline, acquired_by: self.owner_identity() };
+        let waiter =
+            Waiter { claim, queued_at: self.now, deadline, acquired_by: self.owner_identity(), serving_node: None };
         let waiter_id = self.tables.add_waiter(waiter, is_upgrade);
         self.tables.set_request_state(id, RequestState::Waiting(waiter_id));
         self.emit_queued(acquire, waiter_id);

@@ -39,7 +39,7 @@ impl Model {
                 ExpiryItem::Lease(lease) => {
                     let cost = self.lease_end_cost(&self.tables.leases[&lease]);
                     budget = budget.saturating_sub(cost - 1);
-                    self.end_lease(lease, LossReason::Expired);
+                    self.expire_lease(lease);
                 }
                 ExpiryItem::Wait(waiter_id) => self.end_wait(waiter_id, LossReason::Expired, true),
                 ExpiryItem::Request(request) => self.tables.remove_request(request),
@@ -67,7 +67,7 @@ impl Model {
     pub(crate) fn expire_lease_if_due(&mut self, id: LeaseId) {
         if let Some(lease) = self.tables.leases.get(&id).filter(|lease| lease.deadline < self.now) {
             self.consume_side_effect_budget(self.lease_end_cost(lease));
-            self.end_lease(id, LossReason::Expired);
+            self.expire_lease(id);
         }
     }
 

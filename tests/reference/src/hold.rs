@@ -2,8 +2,8 @@
 
 use leasehold_state_machine::{
     Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS, LeaseRequest, LossReason,
-    Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
+    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOCK_CALLS, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS,
+    LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 use crate::rows::{LeaseTarget, RequestBody, RequestRecord, RequestState};
@@ -12,6 +12,17 @@ use crate::{Model, invalid_field};
 
 impl Model {
     pub(crate) fn hold(&mut self, hold: &Hold) -> Outcome {
+        let outcome = self.hold_outcome(hold);
+        if let Outcome::Queued(_) = outcome
+            && let RequestState::Waiting(waiter_id) = self.tables.requests[&hold.acquire.request].state
+        {
+            let waiter = self.tables.waiters.get_mut(&waiter_id).expect("the waiter exists");
+            waiter.serving_node = hold.call.map(|call| call.node);
+        }
+        outcome
+    }
+
+    fn hold_outcome(&mut self, hold: &Hold) -> Outcome {
         let acquire = &hold.acquire;
         let LeaseRequest::Hold { ttl_ms } = acquire.lease else { return invalid_field("lease") };
         let id = acquire.request;
@@ -23,7 +34,9 @@ impl Model {
                 return Outcome::Rejected(Rejection::BodyMismatch);
             }
             match &record.state {
-                RequestState::Granted { .. } => return self.renew_hold(id, ttl_ms),
+                RequestState::Granted { .. } if !self.names_other_use(id, hold.token) => {
+                    return self.renew_hold(id, ttl_ms);
+                }
                 RequestState::Ended { outcome, .. } if record.attempt == Attempt::MAX || outcome.token.is_some() => {
                     let attempt = if self.was_released_by_token(record) { record.attempt } else { Attempt::MAX };
                     self.record_hold_end(id, attempt, record.body.clone(), *outcome);
@@ -32,10 +45,11 @@ impl Model {
                 _ => {}
             }
         }
-        if let Some(token) = hold.token {
-            // The hold has lost its locks and must not silently reacquire them.
-            let lock = self.tables.lost_grants.lock_of_token(token.0);
-            let reason = lock.and_then(|lock| self.loss_reason(lock, token.0));
+        let is_forgotten = existing.is_none() && hold.call.is_some_and(|call| call.is_resumed);
+        if hold.token.is_some() || is_forgotten {
+            // The hold has lost its locks, or may have been released (M139). It must not silently acquire them.
+            let token = hold.token.unwrap_or(FencingToken(0));
+            let reason = self.loss_reason_of_token(token);
             let name = acquire.locks.first().map_or_else(String::new, |lock| lock.name.clone());
             return Outcome::Rejected(Rejection::NotHeld { token, name, reason });
         }
@@ -53,6 +67,20 @@ impl Model {
             return invalid_field("send");
         }
         self.acquire(&Acquire { attempt, ..acquire.clone() })
+    }
+
+    /// Returns whether a command that names `token` is meant for another use of the ID than the recorded one (M140).
+    fn names_other_use(&self, id: RequestId, token: Option<FencingToken>) -> bool {
+        let (Some(token), Some(record)) = (token, self.tables.requests.get(&id)) else { return false };
+        let is_same_use = match &record.state {
+            RequestState::Ended { outcome, .. } => outcome.token.is_some_and(|first| first <= token),
+            _ => self.tokens_of(id).contains(&token.0),
+        };
+        self.level >= LEVEL_LOCK_CALLS && !is_same_use
+    }
+
+    fn loss_reason_of_token(&self, token: FencingToken) -> Option<LossReason> {
+        self.tables.lost_grants.lock_of_token(token.0).and_then(|lock| self.loss_reason(lock, token.0))
     }
 
     /// Handles a repeated request for a hold that has not been granted. `attempt` carries the client's send number. A
@@ -129,6 +157,10 @@ impl Model {
         }
         self.expire_request_if_due(id);
         self.grant_unblocked_waiters();
+        if self.names_other_use(id, end.token) {
+            let reason = end.token.and_then(|token| self.loss_reason_of_token(token));
+            return Outcome::Released(vec![ReleaseOutcome { released: false, reason, still_held: false }]);
+        }
         let existing = self.tables.requests.get(&id).cloned();
         let mut ended = EndedOutcome { reason: LossReason::Released, token: None };
         match existing.as_ref().map(|record| &record.state) {

@@ -19,6 +19,7 @@ mod end_records;
 mod expiry;
 mod hold;
 mod latches;
+mod lock_calls;
 mod min_hold;
 mod queue;
 mod redis_moves;
@@ -38,10 +39,11 @@ pub use queue::{are_compatible, is_compatible};
 
 use leasehold_state_machine::{
     Batch, Bounds, ChangeSetting, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
-    LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_MIN, LEVEL_MIN_HOLD,
-    LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS,
-    LEVEL_REPORTED_SUCCESS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD,
-    LeaseRequest, Limits, LogTime, Mode, Operation, Outcome, RedisMove, Rejection, Revision,
+    LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_LOCK_CALLS, LEVEL_MIN,
+    LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES,
+    LEVEL_RENEWAL_COUNTS, LEVEL_REPORTED_SUCCESS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
+    LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LockCall, LogTime, Mode, Operation, Outcome, RedisMove,
+    Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -84,6 +86,8 @@ pub struct Model {
     sender: access::ClientIdentity,
     /// The exit status of the command being applied.
     exit_status: Option<i32>,
+    /// The `Lock` call that sent the command being applied.
+    call: Option<LockCall>,
     /// The log time at which each released token was released.
     release_times: BTreeMap<u64, u64>,
     /// How much extra work the current entry may still do, such as granting waiters and expiring what its commands
@@ -121,6 +125,7 @@ impl Model {
             access: access::AccessTable::default(),
             sender: access::ClientIdentity::Anonymous,
             exit_status: None,
+            call: None,
             release_times: BTreeMap::new(),
             side_effect_budget: 0,
             events: Vec::new(),
@@ -180,6 +185,7 @@ impl Model {
             return rejection;
         }
         self.exit_status = exit_status_of(operation);
+        self.call = if let Operation::Hold(hold) = operation { hold.call } else { None };
         match operation {
             Operation::Bootstrap(bootstrap) => self.bootstrap(bootstrap),
             Operation::Acquire(acquire) => self.acquire(acquire),
@@ -201,6 +207,7 @@ impl Model {
             Operation::ConditionalChangeAccess { change, version } => self.change_access(change, Some(*version)),
             Operation::Hold(hold) => self.hold(hold),
             Operation::EndHold(end) => self.end_hold(*end),
+            Operation::AbandonHolds(holds) => self.abandon_holds(holds),
             Operation::RaiseCounters(raise) => self.raise_counters(raise.minimum),
             Operation::RaiseTokens { minimum } => self.raise_tokens(*minimum),
             Operation::ShortenGracePeriod(shorten) => self.shorten_grace_period(shorten.until.0),
@@ -233,9 +240,13 @@ fn exit_status_of(operation: &Operation) -> Option<i32> {
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
 /// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
 /// states of patterns in a restore. Level 7 adds moves from and to a Redis. Level 8 adds raising the tokens alone, and
-/// finished moves. Level 9 adds conditional changes of access, and the exit status 0.
+/// finished moves. Level 9 adds conditional changes of access, and the exit status 0. Level 10 adds `Lock` calls, and
+/// the release of a hold that names a token.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
+        Operation::AbandonHolds(_) => return LEVEL_LOCK_CALLS,
+        Operation::Hold(hold) if hold.call.is_some() => return LEVEL_LOCK_CALLS,
+        Operation::EndHold(end) if end.token.is_some() => return LEVEL_LOCK_CALLS,
         _ if exit_status_of(operation) == Some(0) => return LEVEL_REPORTED_SUCCESS,
         _ if exit_status_of(operation).is_some() => return LEVEL_EXIT_STATUS,
         Operation::SetRedisMove(change) => return redis_moves::level_of(&change.record),

@@ -12,7 +12,7 @@ use leasehold_state_machine::{
 
 use crate::Model;
 use crate::access::ClientIdentity;
-use crate::rows::{Claim, Grant, Lease, LeaseTarget, LockKey, RequestState};
+use crate::rows::{Claim, Grant, Lease, LeaseTarget, LockKey, RequestState, Waiter};
 
 /// Returns whether `mode` is compatible with all of `others` together.
 #[must_use]
@@ -103,7 +103,7 @@ impl Model {
                 }
                 let waiter = self.tables.remove_waiter(waiter_id).expect("the waiter exists");
                 self.consume_side_effect_budget(waiter.claim.locks.len());
-                self.grant_claim(&waiter.claim, Some(waiter.deadline), waiter.acquired_by);
+                self.grant_claim(&waiter.claim, Some(&waiter), waiter.acquired_by);
                 self.record_grants_of(waiter.claim.request, self.now - waiter.queued_at);
                 // The other waiters already had to be compatible with this one, so removing it from the queue unblocks
                 // none of them.
@@ -123,23 +123,31 @@ impl Model {
         }
     }
 
-    /// Grants a request its locks. `wait_deadline` is set if the request was queued.
-    pub(crate) fn grant_claim(&mut self, claim: &Claim, wait_deadline: Option<u64>, acquired_by: ClientIdentity) {
+    /// Grants a request its locks. `waiter` is set if the request was queued.
+    pub(crate) fn grant_claim(&mut self, claim: &Claim, waiter: Option<&Waiter>, acquired_by: ClientIdentity) {
         let now = self.now;
         let new_lease = |ttl_ms| Lease { acquired_by, ..Lease::new(&claim.namespace, &claim.owner, ttl_ms, now) };
         let lease = match claim.lease_target {
             LeaseTarget::Dedicated { ttl_ms } => {
-                self.create_dedicated_lease(Lease { needs_confirmation: wait_deadline.is_some(), ..new_lease(ttl_ms) })
+                self.create_dedicated_lease(Lease { needs_confirmation: waiter.is_some(), ..new_lease(ttl_ms) })
             }
             LeaseTarget::Hold { ttl_ms } => {
-                let needs_confirmation =
-                    wait_deadline.is_some() && claim.min_hold_ms > 0 && self.level >= LEVEL_CONFIRMED_MIN_HOLD;
-                let lease =
-                    self.create_dedicated_lease(Lease { is_hold: true, needs_confirmation, ..new_lease(ttl_ms) });
-                if let Some(until) = wait_deadline.filter(|_| self.level >= LEVEL_HOLD_SEND_ORDER) {
-                    self.tables.set_lease_deadline(lease, until.min(self.now + ttl_ms));
+                let mut lease = Lease { is_hold: true, ..new_lease(ttl_ms) };
+                if let Some(waiter) = waiter {
+                    lease.needs_confirmation = claim.min_hold_ms > 0 && self.level >= LEVEL_CONFIRMED_MIN_HOLD;
+                    if self.level >= LEVEL_HOLD_SEND_ORDER {
+                        lease.deadline = lease.deadline.min(waiter.deadline);
+                    }
+                    if waiter.serving_node.is_some() {
+                        lease.needs_confirmation = true;
+                        lease.deadline = lease.deadline.min(self.unserved_deadline());
+                    }
                 }
-                lease
+                if !lease.needs_confirmation {
+                    // A grant from the queue is not the outcome of the command being applied.
+                    lease.recipients.insert(self.call.filter(|_| waiter.is_none()).map(|call| call.id));
+                }
+                self.create_dedicated_lease(lease)
             }
             LeaseTarget::Session(lease) => lease,
             LeaseTarget::Convert { token, .. } => return self.convert(claim, token),

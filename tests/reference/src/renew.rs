@@ -82,6 +82,7 @@ impl Model {
         let lease = self.tables.leases.get_mut(&renewal.lease).expect("the lease is alive");
         lease.ttl_ms = renewal.ttl_ms.unwrap_or(lease.ttl_ms);
         lease.needs_confirmation = false;
+        lease.recipients.insert(self.call.map(|call| call.id));
         lease.renewal_count = if self.level >= LEVEL_RENEWAL_COUNTS { lease.renewal_count + 1 } else { 1 };
         let forced = lease.forced_releases;
         let requested = self.now + lease.ttl_ms;

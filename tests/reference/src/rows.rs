@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use leasehold_state_machine::{
-    Acquire, Attempt, EndedOutcome, LeaseId, LockRequest, Mode, OpenSession, Outcome, RequestId,
+    Acquire, Attempt, EndedOutcome, LeaseId, LockCallId, LockRequest, Mode, OpenSession, Outcome, RequestId,
 };
 
 use crate::access::ClientIdentity;
@@ -38,8 +38,10 @@ pub(crate) struct Lease {
     pub(crate) owner: String,
     pub(crate) ttl_ms: u64,
     pub(crate) deadline: u64,
-    /// Set if the lease was granted after a wait and has not been renewed since.
+    /// Set if the lease was granted after a wait, or was abandoned, and has not been renewed since.
     pub(crate) needs_confirmation: bool,
+    /// The `Lock` calls that may have returned the grant of a hold. `None` stands for any other client.
+    pub(crate) recipients: BTreeSet<Option<LockCallId>>,
     /// Capped at 1 at format levels that do not count renewals.
     pub(crate) renewal_count: u32,
     pub(crate) created_at: u64,
@@ -105,6 +107,8 @@ pub(crate) struct Waiter {
     pub(crate) queued_at: u64,
     pub(crate) deadline: u64,
     pub(crate) acquired_by: ClientIdentity,
+    /// The node that sent the latest request of a hold, unless the client sent it itself.
+    pub(crate) serving_node: Option<u64>,
 }
 
 /// An acquire whose session or converted grant has been resolved.

@@ -109,7 +109,7 @@ impl Model {
     }
 
     /// Records that the request has ended, unless its ID is below the low-water mark.
-    fn record_request_end(&mut self, id: RequestId, ended: EndedOutcome) {
+    pub(crate) fn record_request_end(&mut self, id: RequestId, ended: EndedOutcome) {
         if self.low_water_mark_above(id).is_some() {
             self.tables.remove_request(id);
         } else {

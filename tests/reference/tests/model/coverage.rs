@@ -153,6 +153,7 @@ fn event_label(kind: &EventKind) -> String {
         EventKind::GrantEnded { reason, .. } => format!("event Lost {reason:?}"),
         EventKind::Converted { mode, .. } => format!("event Converted {}", mode_label(*mode)),
         EventKind::ValueSet { .. } => "event ValueSet".into(),
+        EventKind::WaitAbandoned { .. } => "event WaitAbandoned".into(),
         EventKind::SessionOpened { .. } => "event SessionOpened".into(),
         EventKind::SessionEnded { reason, .. } => format!("event SessionEnded {reason:?}"),
     }
