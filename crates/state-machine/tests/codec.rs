@@ -2,6 +2,8 @@
 //! it measures the process's peak memory.
 #![allow(clippy::unwrap_used)]
 
+use std::num::NonZeroU64;
+
 use bytes::Bytes;
 use leasehold_state_machine::codec::{self, DecodeError};
 use leasehold_state_machine::*;
@@ -127,7 +129,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 17] {
+fn golden_operations() -> [(Operation, &'static [u8]); 21] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -152,11 +154,27 @@ fn golden_operations() -> [(Operation, &'static [u8]); 17] {
     let [namespace, user, details] = ["n", "u", "d"].map(String::from);
     let record = RedisMove { namespace, user, version: 7, owner: OwningSide::Redis, is_closed: true, details };
     let end_hold = EndHold { request: RequestId { client: 4, counter: 5 }, exit_status: Some(-9), token: None };
+    let (request, call_id) = (end_hold.request, LockCallId(NonZeroU64::new(8).unwrap()));
+    let hold = |min_hold_ms, call| {
+        let (lease, wait) = (LeaseRequest::Hold { ttl_ms: 6 }, Wait::Try);
+        let acquire = Acquire { request, attempt: 0, lease, wait, min_hold_ms, ..Acquire::default() };
+        Operation::Hold(Hold { acquire, token: Some(FencingToken(7)), call })
+    };
     [
         (release(None), b"\x03\x01n\x01\x01a\x07\x00"),
         (release(Some(0)), b"\x03\x01n\x01\x01a\x07\x00\x01\x00"),
         (release(Some(3)), b"\x03\x01n\x01\x01a\x07\x00\x01\x06"),
         (Operation::EndHold(end_hold), b"\x13\x04\x05\x01\x11"),
+        (Operation::EndHold(EndHold { token: Some(FencingToken(7)), ..end_hold }), b"\x13\x04\x05\x01\x11\x02\x01\x07"),
+        (hold(0, None), b"\x12\x04\x05\0\0\0\0\0\0\x03\x06\0\0\0\0\x01\x07"),
+        (
+            hold(3, Some(LockCall { id: call_id, node: 2, is_resumed: true })),
+            b"\x12\x04\x05\0\0\0\0\0\0\x03\x06\0\0\0\0\x01\x07\x01\x03\x20\x01\x08\x02\x01",
+        ),
+        (
+            Operation::AbandonHolds([Some(call_id), None].map(|call| AbandonedHold { request, call }).to_vec()),
+            b"\x1d\x02\x04\x05\x01\x08\x04\x05\x00",
+        ),
         (update(keep, None), b"\x16\x01n\x01a\x07\x04\x00\x05\x01v\x01\x06\x00"),
         (update(GrantChange::Release, Some(latch)), b"\x16\x01n\x01a\x07\x04\x01\x01\x01l\x03\x09"),
         (Operation::DeleteLatch(DeleteLatch { namespace: "n".into(), name: "l".into() }), b"\x17\x01n\x01l"),
@@ -197,7 +215,7 @@ fn batch_of_sample_operations_round_trips() {
 }
 
 #[test]
-fn releases_updates_and_settings_have_the_documented_encoding() {
+fn operations_have_the_documented_encoding() {
     for (operation, bytes) in golden_operations() {
         let command = Command::new(operation);
         assert_eq!(codec::encode_command(&command), [&[2, 0, 0], bytes].concat(), "{command:?}");

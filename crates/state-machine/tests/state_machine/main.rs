@@ -17,6 +17,7 @@ mod grant_updates;
 mod holds;
 mod late_attempts;
 mod limits;
+mod lock_calls;
 mod log;
 mod log_time;
 mod longest_lease;
