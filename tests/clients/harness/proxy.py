@@ -114,6 +114,10 @@ class Proxy:
         self.ip, self.port = ip, self._server.sockets[0].getsockname()[1]
 
     async def close(self) -> None:
+        # asyncio creates a connection's transport one turn after the accept, and fails if the server has closed in between.
+        for listener in self._server.sockets:
+            asyncio.get_running_loop().remove_reader(listener)
+        await asyncio.sleep(0)
         self._server.close()
         self.cut()
         await asyncio.gather(*self._tasks, return_exceptions=True)

@@ -13,10 +13,9 @@ from .proxy import Proxy
 
 class Close(unittest.IsolatedAsyncioTestCase):
     async def test_connection_made_just_before_is_not_served(self) -> None:
-        # Each turn of the loop moves a new connection one step closer to the proxy's handler. Before the third,
-        # asyncio itself drops the connection.
-        for turns in range(3, 8):
-            with self.subTest(turns=turns):
+        # Each turn of the loop moves a new connection one step closer to the proxy's handler.
+        for turns in range(8):
+            with self.subTest(turns=turns), self.assertNoLogs("asyncio", "ERROR"):
                 # The client sends nothing, so the proxy needs no node.
                 proxy = Proxy(cast(Node, None), is_grpc=False)
                 await proxy.listen("127.0.0.1", 0)
