@@ -47,7 +47,8 @@ pub struct ClientOptions {
     /// How long an operation or [`Client::connect`](crate::Client::connect) is retried, across all nodes. A queued
     /// request also survives this long without a reachable node.
     pub call_timeout: Duration,
-    /// The TTL of the client's sessions.
+    /// The TTL of the client's sessions. It also applies to a lock that is granted to a waiter that has stopped, so
+    /// give a lock that needs a long TTL its own lease.
     pub session_ttl: Duration,
     /// A note that is shown in the metadata of the client's sessions, next to the host and process id.
     pub session_note: String,

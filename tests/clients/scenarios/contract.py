@@ -426,6 +426,16 @@ async def invalid_requests(world: World) -> None:
 
 
 @contract()
+async def long_ttl_is_checked_before_wait(world: World) -> None:
+    """A queued request has a TTL of at most 30 s, which every cluster accepts."""
+    hold = await world.other.acquire(world.lock)
+    await world.locks.start(world.lock, ttl_ms=31 * 24 * HOUR_MS).expect("rejected", "error")
+    waiter = await world.queue(world.locks, ttl_ms=HOUR_MS, min_hold=HOUR_MS)
+    await hold.release("ok")
+    await world.require_holders(await waiter.held())
+
+
+@contract()
 async def waiters_are_served_in_order(world: World) -> None:
     """A queued writer also blocks later readers."""
     readers = [await world.locks.acquire([(world.lock, "shared")]) for _ in range(2)]

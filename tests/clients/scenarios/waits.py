@@ -1,4 +1,7 @@
-"""A wait limit applies to queueing, not to the first attempt. A wait for the process's own lock is logged."""
+"""A wait limit applies to queueing, not to the first attempt. A wait for the process's own lock is logged.
+
+A waiter that never receives its grant blocks the lock for at most 30 s.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,9 @@ import time
 from harness.checks import require, until
 from harness.trial import ALL_APIS, HTTP, Scenario, Trial
 
-from .steps import one_node, until_connected
+from .steps import one_node, until_connected, until_long_poll
+
+HOUR_MS = 3_600_000
 
 
 async def short_wait(trial: Trial) -> None:
@@ -63,9 +68,31 @@ async def wait_for_own_lock(trial: Trial) -> None:
     await waiter.held()
 
 
+async def frozen_waiter(trial: Trial) -> None:
+    """The lock is granted while a long poll is open, so the node extends the lease to the TTL of that request."""
+    cluster, proxy, driver = await one_node(trial)
+    lock = trial.unique("frozen")
+
+    async def left_ms() -> int:
+        return int((await cluster.call("lock", name=lock))["holders"][0]["left_ms"])
+
+    blocker = await cluster.hold(lock)
+    waiter = driver.start(lock, ttl_ms=HOUR_MS)
+    await cluster.until_queued(lock, 1)
+    if trial.uses_http:
+        await until_long_poll(proxy, lock)
+    async with driver.paused():
+        await cluster.release(blocker)
+        await until("the node has responded", lambda: not any(request.is_open_long_poll for request in proxy.holds(lock)))
+        require(await left_ms() <= 30_000, "the frozen waiter has a lease of more than 30 s")
+    await waiter.held()
+    require(await left_ms() > HOUR_MS / 2, "the program got the lock without its full TTL")
+
+
 SCENARIOS = [
     Scenario("short-wait", short_wait, ALL_APIS),
     Scenario("timeout-awaits-cancellation", timeout_awaits_cancellation, (*HTTP, "asyncio")),
     Scenario("longest-wait", longest_wait, ALL_APIS),
     Scenario("wait-for-own-lock", wait_for_own_lock, ALL_APIS),
+    Scenario("frozen-waiter", frozen_waiter, ALL_APIS, is_contract=True),
 ]

@@ -19,6 +19,7 @@ type Request struct {
 
 	ID      string
 	Params  []byte // output of Params.Encode; nil for a release
+	TTL     time.Duration
 	Attempt int
 	Token   int64
 	HasWait bool
@@ -31,7 +32,8 @@ type Request struct {
 type Params struct {
 	Locks                             []Lock
 	Namespace, Owner, Metadata, Value string
-	TTL, MinHold, LockDelay           time.Duration
+	MinHold, LockDelay                time.Duration
+	TTL                               time.Duration // not encoded, because a queued hold may request less
 }
 
 // Lock is one lock of a request. An empty mode means exclusive.
@@ -41,13 +43,14 @@ type Lock struct {
 }
 
 // sizeBound returns an upper bound on the request's encoded size in a WebSocket message.
-func (r *Request) sizeBound() int { return len(r.Params) + 192 }
+func (r *Request) sizeBound() int { return len(r.Params) + 216 }
 
 // AppendBody appends the JSON body. With encoding/json, a lock cycle costs the client about 12 % more CPU time.
 func (r *Request) AppendBody(b []byte) []byte {
 	b = append(append(append(b, `{"id":"`...), r.ID...), '"')
 	if r.Path == HoldPath {
 		b = append(b, r.Params...)
+		b = strconv.AppendInt(append(b, `,"ttl_ms":`...), r.TTL.Milliseconds(), 10)
 		b = strconv.AppendInt(append(b, `,"send":`...), int64(r.Attempt), 10)
 	}
 	if r.Token != 0 {
@@ -80,7 +83,7 @@ func (p *Params) Encode() []byte {
 		b = appendOptionalInt(b, `,"limit":`, int64(lock.Limit))
 		b = append(b, '}')
 	}
-	b = strconv.AppendInt(append(b, `],"ttl_ms":`...), p.TTL.Milliseconds(), 10)
+	b = append(b, ']')
 	b = appendOptionalString(b, `,"namespace":`, p.Namespace)
 	b = appendOptionalString(b, `,"owner":`, p.Owner)
 	b = appendOptionalString(b, `,"metadata":`, p.Metadata)

@@ -45,7 +45,7 @@ func FuzzScanAgreesWithUnmarshal(f *testing.F) {
 func TestEncodedRequestIsEscapedAndWithinSizeBound(t *testing.T) {
 	const text = "a\"\\\n\x00ü"
 	params := (&Params{Locks: []Lock{{Name: text}}, Owner: text, Namespace: text}).Encode()
-	r := &Request{Path: HoldPath, ID: strings.Repeat("f", 32), Params: params, Attempt: 1<<31 - 1, Token: 1<<63 - 1, HasWait: true, Wait: time.Minute}
+	r := &Request{Path: HoldPath, ID: strings.Repeat("f", 32), Params: params, TTL: 1<<63 - 1, Attempt: 1<<31 - 1, Token: 1<<63 - 1, HasWait: true, Wait: time.Minute}
 	var parsed struct {
 		Body struct {
 			Locks            []string

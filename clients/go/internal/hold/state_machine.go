@@ -33,6 +33,8 @@ const (
 	renewalDelayMax = time.Second
 	retryDelayMin   = 50 * time.Millisecond
 	inFlightMax     = 4
+	// The longest TTL that a queued hold requests. If this process never receives the grant, the locks are blocked for that long.
+	queuedTTLMax = 30 * time.Second
 )
 
 // request is a request, and the state machine's record of it.
@@ -87,6 +89,8 @@ type stateMachine struct {
 	pauseCount       int // since the last response
 	// The wait ended during a pause, with no response since. The locks may have been granted meanwhile.
 	isStateStale bool
+	// The locks were granted for queuedTTLMax. The hold keeps waiting until a request has extended them to the full TTL.
+	isConfirming bool
 
 	requestCount, holdAttempts int
 	isReleasing                bool
@@ -145,6 +149,8 @@ func (m *stateMachine) dueAt() time.Duration {
 		return max(m.sendAt, min(m.notBefore, m.waitDeadline))
 	case m.lastCompleted == nil:
 		return max(m.sendAt, m.notBefore)
+	case m.isConfirming:
+		return m.lastCompleted.SentAt
 	case !m.mayLongPoll:
 		return m.lastCompleted.SentAt + m.longPollWait()
 	case m.state == Held:
@@ -159,7 +165,7 @@ func (m *stateMachine) dueAt() time.Duration {
 // least as long as a try-lock, unless every address has already failed.
 func (m *stateMachine) giveUpAt() time.Duration {
 	switch {
-	case m.requestCount == 0:
+	case m.requestCount == 0, m.isConfirming:
 		return never
 	case m.isQueued() && !m.isStateStale, m.failureCount >= m.addressCount && len(m.inFlight) == 0 && !m.wasSilent:
 		return m.waitDeadline
@@ -187,7 +193,7 @@ func (m *stateMachine) checkDeadlines(now time.Duration) {
 			m.terminate(Lost, "expired", now, !m.isLapsing)
 		}
 	case Waiting:
-		if now >= m.waitDeadline && m.isQueued() && m.failureCount == 0 && !m.isStateStale {
+		if now >= m.waitDeadline && m.isQueued() && m.failureCount == 0 && !m.isStateStale && !m.isConfirming {
 			m.terminate(Refused, "timeout", now, true)
 		} else if now >= min(m.giveUpAt(), m.unreachableAt) {
 			m.terminate(Failed, "unreachable", now, true)
@@ -309,7 +315,7 @@ func (m *stateMachine) startRequest(now time.Duration) *request {
 	} else {
 		m.holdAttempts++
 		m.leaseEndsAt = now + m.ttl
-		r.Path, r.Params, r.Attempt = connection.HoldPath, m.params, m.holdAttempts
+		r.Path, r.Params, r.TTL, r.Attempt = connection.HoldPath, m.params, m.nextTTL(), m.holdAttempts
 		r.Wait, r.HasWait = m.nextWait(), m.mayQueue || m.tokens != nil
 		if m.tokens != nil {
 			r.Token = m.tokens[0]
@@ -324,10 +330,17 @@ func (m *stateMachine) startRequest(now time.Duration) *request {
 	return r
 }
 
+func (m *stateMachine) nextTTL() time.Duration {
+	if m.isQueued() && !m.isConfirming {
+		return min(m.ttl, queuedTTLMax)
+	}
+	return m.ttl
+}
+
 // nextWait returns the long-poll duration for the next request. It is 0 until the node has responded, so that an unresponsive node is
 // detected quickly.
 func (m *stateMachine) nextWait() time.Duration {
-	if m.isNodeResponsive && m.mayLongPoll && !m.isStateStale && (m.mayQueue || m.tokens != nil) {
+	if m.isNodeResponsive && m.mayLongPoll && !m.isStateStale && !m.isConfirming && (m.mayQueue || m.tokens != nil) {
 		return m.longPollWait().Truncate(time.Millisecond)
 	}
 	return 0
@@ -347,7 +360,7 @@ func (m *stateMachine) onHoldResponse(r *request, resp connection.Response, now 
 		return m.onGrant(r, resp, now)
 	case resp.State == "waiting":
 		if m.state == Waiting {
-			m.response = resp
+			m.response, m.isConfirming = resp, false
 		}
 		m.recordSuccess(r)
 	case resp.State == "lost":
@@ -377,6 +390,10 @@ func (m *stateMachine) onGrant(r *request, resp connection.Response, now time.Du
 		return true
 	}
 	if m.state == Waiting {
+		if m.isConfirming = r.TTL < m.ttl; m.isConfirming {
+			m.recordSuccess(r)
+			return true
+		}
 		m.slots = resp.Slots
 	}
 	m.state, m.tokens, m.localDeadline = Held, tokens, max(m.localDeadline, localDeadline)

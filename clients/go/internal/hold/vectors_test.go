@@ -71,7 +71,7 @@ func (runner *vectorRunner) runStep(s step) error {
 		if s.Start.Timeout != nil {
 			deadline = runner.clock.now() + milliseconds(*s.Start.Timeout)
 		}
-		params := fmt.Appendf(nil, `,"locks":%s,"ttl_ms":%d`, s.Start.Locks, s.Start.TTL)
+		params := fmt.Appendf(nil, `,"locks":%s`, s.Start.Locks)
 		runner.machine = newStateMachine("0123456789abcdef0123456789abcdef", params, milliseconds(s.Start.TTL), s.Start.Nodes, s.Start.Wait, runner.clock.now(), deadline)
 		runner.machine.notBefore = runner.clock.now() + milliseconds(s.Start.Delay)
 	case s.Delay != nil:

@@ -42,6 +42,8 @@ export type HeldState = Extract<State, { kind: "held" }>;
 export interface Attempt extends RequestSpec {
   /** The time at which the request is sent again. A later response is still accepted. */
   readonly timeoutAt: number;
+  /** The TTL that a hold request specifies. */
+  readonly ttlMs: number;
   /** The node that the request was sent to. The caller sets it, for error messages. */
   url: string;
 }
@@ -56,6 +58,8 @@ const RENEWAL_DELAY_MAX_MS = 1_000;
 const RETRY_DELAY_MS = 50;
 /** Maximum number of requests in flight. */
 const PENDING_MAX = 4;
+/** The longest TTL that a queued hold requests. If this process never receives the grant, the locks are blocked for that long. */
+const QUEUED_TTL_MAX_MS = 30_000;
 /** The exit statuses of work that has returned, of work that has thrown, and of work that has lost its lock. */
 const [SUCCESS_STATUS, FAILED_STATUS, LOST_STATUS] = [0, 1, 76];
 const WAITING: State = { kind: "waiting" };
@@ -102,6 +106,8 @@ export class Hold {
   #pauseCount = 0;
   /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
   #isStateStale = false;
+  /** Whether the locks were granted for `QUEUED_TTL_MAX_MS`. The hold waits until a request has extended them to the full TTL. */
+  #isConfirming = false;
   /** Sent with the release. */
   #exitStatus: number | undefined;
   /** Whether a callback is using the locks. The release after a loss does not wait for its end, and must report a failure. */
@@ -207,7 +213,7 @@ export class Hold {
       this.isLapsing = this.#state.deadline === this.#maxHoldEndsAt;
       this.#end({ kind: "lost", reason: this.isLapsing ? "max_hold" : "expired", note: "" }, now);
     } else if (this.#state.kind === "waiting") {
-      if (now >= this.#waitDeadline && this.isQueued && !this.isFailing && !this.#isStateStale) this.#end(RELEASED, now);
+      if (now >= this.#waitDeadline && this.#isAwaitingGrant && !this.isFailing && !this.#isStateStale) this.#end(RELEASED, now);
       else if (now >= this.#unreachableAt) this.#end(UNREACHABLE, now);
     } else if (now >= this.#clusterExpiryAt && (this.#hasAttemptedRelease || this.isLapsing) && !this.#current) {
       this.#finish();
@@ -325,6 +331,10 @@ export class Hold {
     this.#sendAgainAt(now);
   }
 
+  get #isAwaitingGrant(): boolean {
+    return this.#state.kind === "waiting" && this.isQueued && !this.#isConfirming;
+  }
+
   get #kind(): RequestKind {
     if (this.#state.kind === "held") return "renewal";
     return this.#state.kind === "waiting" && !this.isQueued ? "new" : "ongoing";
@@ -333,6 +343,7 @@ export class Hold {
   /** The time at which a waiting hold fails. Its deadline only limits queueing, so it lasts at least as long as a try-lock. */
   get #unreachableAt(): number {
     if (!this.isFailing) return NEVER;
+    if (this.#isConfirming) return this.#failingSince + UNREACHABLE_MS;
     const haveAllFailed = this.#failureCount >= this.addressCount && this.#pending.length === 0 && !this.#wasSilent;
     // The second term is later only if the event loop was blocked, so that the first failure was noticed late.
     const tryLockEndsAt = Math.max(this.#startedAt + TRY_LOCK_MS, this.#failingSince + TRY_LOCK_MS - TIMEOUT_MAX_MS);
@@ -349,6 +360,7 @@ export class Hold {
     }
     const { sentAt, waitMs } = this.#lastCompleted;
     const { ttlMs } = this.#spec;
+    if (this.#isConfirming) return sentAt;
     if (!this.mayLongPoll) return sentAt + Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS);
     if (this.#state.kind === "held") return sentAt + Math.min(ttlMs * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MAX_MS);
     return sentAt + (waitMs > 0 ? RETRY_DELAY_MS : 0);
@@ -359,9 +371,10 @@ export class Hold {
     this.#hasAttemptedRelease = this.#isReleasing;
     const call = this.#isReleasing ? "release" : "hold";
     const waitMs = this.#isReleasing ? undefined : this.#waitMs;
-    const body = this.#isReleasing ? this.#releaseBody : this.#nextHoldBody(now, waitMs);
+    const ttlMs = this.#isAwaitingGrant ? Math.min(this.#spec.ttlMs, QUEUED_TTL_MAX_MS) : this.#spec.ttlMs;
+    const body = this.#isReleasing ? this.#releaseBody : this.#nextHoldBody(now, ttlMs, waitMs);
     const timeoutAt = now + (waitMs ?? 0) + this.#responseTimeoutMs;
-    this.#current = { call, body, kind: this.#kind, waitMs: waitMs ?? 0, sentAt: now, timeoutAt, url: "" };
+    this.#current = { call, body, kind: this.#kind, waitMs: waitMs ?? 0, sentAt: now, timeoutAt, ttlMs, url: "" };
     this.#pending =
       this.#pending.length === 0 || !this.mayLongPoll ? [this.#current] : [...this.#pending, this.#current].slice(-PENDING_MAX);
     return this.#current;
@@ -376,15 +389,14 @@ export class Hold {
   get #waitMs(): number | undefined {
     const { ttlMs, shouldWait } = this.#spec;
     if (!shouldWait && this.#token === undefined) return undefined;
-    return this.#isResponsive && this.mayLongPoll && !this.#isStateStale
+    return this.#isResponsive && this.mayLongPoll && !this.#isStateStale && !this.#isConfirming
       ? Math.floor(Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS))
       : 0;
   }
 
-  #nextHoldBody(now: number, waitMs: number | undefined): string {
-    const { ttlMs } = this.#spec;
+  #nextHoldBody(now: number, ttlMs: number, waitMs: number | undefined): string {
     this.#holdRequestCount += 1;
-    this.#clusterExpiryAt = now + ttlMs;
+    this.#clusterExpiryAt = now + this.#spec.ttlMs;
     const token = this.#token === undefined ? "" : `,"token":"${this.#token}"`;
     return `${this.#bodyPrefix},"ttl_ms":${ttlMs},"send":${this.#holdRequestCount}${token}${waitMs === undefined ? "" : `,"wait_ms":${waitMs}`}}`;
   }
@@ -407,6 +419,7 @@ export class Hold {
         return this.#applyGrant(request, reply, now);
       case "waiting":
         this.isQueued = true;
+        this.#isConfirming = false;
         this.#recordSuccess(request);
         return undefined;
       case "lost":
@@ -429,6 +442,11 @@ export class Hold {
     if (previous?.grants.some(({ token }, index) => token !== grants[index]?.token)) {
       // Different fencing tokens mean a new grant, so the original one was lost.
       this.#end({ kind: "lost", reason: "unknown", note: "" }, now);
+      return undefined;
+    }
+    this.#isConfirming = previous === undefined && request.ttlMs < this.#spec.ttlMs;
+    if (this.#isConfirming) {
+      this.#recordSuccess(request);
       return undefined;
     }
     this.#token = grants[0].token;

@@ -34,6 +34,8 @@ impl RawAcquire {
     }
 
     /// Sets the TTL of the new lease. The default is 30 s. A grant under a session has no TTL of its own.
+    ///
+    /// If this process stops while it is queued, the new lease lasts for at most 30 s, whatever the TTL.
     pub fn ttl(mut self, ttl: Duration) -> Self {
         self.builder.set_ttl(ttl);
         self

@@ -22,7 +22,8 @@ macro_rules! session_setters {
 /// The setters for guarded locks with their own lease.
 macro_rules! own_lease_setters {
     () => {
-        /// Sets the TTL of the lease. The default is 30 s.
+        /// Sets the TTL of the lease. The default is 30 s. If this process stops while it is queued, its grant lasts
+        /// for at most 30 s, whatever the TTL.
         pub fn ttl(mut self, ttl: Duration) -> Self {
             self.builder.set_ttl(ttl);
             self

@@ -182,6 +182,33 @@ async fn grant_after_wait_is_confirmed_by_renewal_regardless_of_ttl() {
 }
 
 #[tokio::test]
+async fn free_lock_with_long_ttl_takes_one_request() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let acquiring = tokio::spawn(client.lock("a").own_lease().ttl(3_600 * SECOND).acquire_raw(Wait::Forever));
+    let (request, call) = cluster.next_acquire().await;
+    assert_eq!((request.ttl_ms, request.wait_ms), (3_600_000, None));
+    call.reply_granted(7, 3_600_000, false).await;
+    assert_eq!(expect_acquired(acquiring.await.unwrap()).ttl, 3_600 * SECOND);
+}
+
+#[tokio::test]
+async fn long_ttl_is_requested_only_after_the_wait() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let acquiring = tokio::spawn(client.lock("a").own_lease().ttl(45 * SECOND).acquire_raw(Wait::Forever));
+    let (try_lock, call) = cluster.next_acquire().await;
+    call.reply_acquire_result(acquire_response::Result::Busy(Busy::default())).await;
+    let (wait, call) = cluster.next_acquire().await;
+    assert_eq!((wait.ttl_ms, wait.wait_ms), (30_000, Some(30_000)));
+    assert_ne!(wait.request_id, try_lock.request_id);
+    // The lock became free in between, so the node requires no confirmation, and more than half of the TTL is left.
+    call.reply_granted(7, 30_000, false).await;
+    let (renewal, call) = cluster.next_renew().await;
+    assert_eq!(renewal.leases[0].ttl_ms, 45_000);
+    call.reply_renewed(45_000).await;
+    assert_eq!(expect_acquired(acquiring.await.unwrap()).ttl, 45 * SECOND);
+}
+
+#[tokio::test]
 async fn nearly_expired_grant_is_renewed_before_it_is_returned() {
     let (mut cluster, client) = FakeCluster::start_with_client(1).await;
     let acquiring = tokio::spawn(client.lock("a").own_lease().ttl(2 * SECOND).acquire_raw(Wait::Try));

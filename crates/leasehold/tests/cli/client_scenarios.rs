@@ -38,6 +38,7 @@ macro_rules! scenarios {
 
 scenarios! {
     upgrade_goes_ahead_of_the_queue,
+    guard_has_its_full_ttl_after_a_wait,
     min_hold_outlasts_expired_lease,
     grant_with_min_hold_cannot_be_converted,
     watch_delivers_events_after_a_read,
@@ -74,6 +75,16 @@ async fn upgrade_goes_ahead_of_the_queue(a: Client, b: Client) {
     drop(writer);
     assert!(b.shutdown(TIMEOUT).await);
     assert!(a.get("x").await.unwrap().is_free());
+}
+
+async fn guard_has_its_full_ttl_after_a_wait(a: Client, b: Client) {
+    let holder = a.lock("x").acquire().await.unwrap();
+    let waiter = tokio::spawn(b.lock("x").own_lease().ttl(HOUR).acquire());
+    wait_for_waiters(&a, "x", 1).await;
+    drop(holder);
+    let guard = waiter.await.unwrap().unwrap();
+    assert!(guard.deadline_left() > HOUR / 2);
+    assert_eq!(a.get("x").await.unwrap().holders[0].ttl_ms, 3_600_000);
 }
 
 async fn min_hold_outlasts_expired_lease(a: Client, b: Client) {

@@ -20,6 +20,7 @@ mod credentials;
 mod demo;
 mod dev_cluster;
 mod encryption;
+mod frozen_waiters;
 mod limits;
 mod lock;
 #[cfg(target_os = "linux")]

@@ -25,6 +25,8 @@ RENEWAL_DELAY_MS_MAX = 1_000.0
 BACKOFF_MS_MIN = 50.0
 # The maximum number of unanswered requests whose responses are still accepted.
 IN_FLIGHT_MAX = 4
+# The longest TTL that a queued hold requests. If this process never receives the grant, the locks are blocked for that long.
+QUEUED_TTL_MS_MAX = 30_000.0
 
 
 class StateMachine:
@@ -91,6 +93,8 @@ class StateMachine:
         self._pause_count = 0
         self._is_state_stale = False
         """Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile."""
+        self._is_confirming = False
+        """Whether the locks were granted for `QUEUED_TTL_MS_MAX`. The hold waits until a request has extended them to the full TTL."""
 
     def next_request(self, now: float) -> Request | None:
         """Returns the request to send now, if any. Call it until it returns None."""
@@ -118,12 +122,18 @@ class StateMachine:
         return MAX_HOLD if self.local_deadline >= self._max_hold_ends_at else "expired"
 
     @property
+    def _is_queued(self) -> bool:
+        return self.state == WAITING and self.has_response and not self._is_confirming
+
+    @property
     def _effective_wait_deadline(self) -> float:
         """When the wait ends.
 
         The wait limit applies to queueing. Before the first response, it cuts the first attempt short only if every address has
         failed outright.
         """
+        if self._is_confirming:
+            return math.inf
         have_all_failed = self._failure_count >= self.address_count and not self.in_flight and not self._was_silent
         if have_all_failed or (self.has_response and not self._is_state_stale):
             return self._wait_deadline
@@ -140,6 +150,8 @@ class StateMachine:
             if self.has_response or self.state != WAITING:
                 return self._retry_at
             return max(self._retry_at, self.not_before if self._attempt_count else min(self.not_before, self._wait_deadline))
+        if self._is_confirming:
+            return self._last_completed.sent_at
         if not self.may_long_poll:
             return self._last_completed.sent_at + min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX)
         if self.state == HELD:
@@ -153,7 +165,7 @@ class StateMachine:
             if now >= self.local_deadline:
                 self.expire(now)
         elif self.state == WAITING:
-            if now >= self._wait_deadline and self.has_response and not self._failure_count and not self._is_state_stale:
+            if now >= self._wait_deadline and self._is_queued and not self._failure_count and not self._is_state_stale:
                 self._end(REFUSED, "timeout", now)
             elif now >= self._failing_since + UNREACHABLE_MS or (now >= self._wait_deadline and now >= self._effective_wait_deadline):
                 self._end(FAILED, "unreachable", now)
@@ -232,12 +244,13 @@ class StateMachine:
         if self._path == HOLD_PATH:
             self._attempt_count += 1
             self.release_deadline = now + self._ttl
-            body = {**self._fields, "ttl_ms": round(self._ttl), "send": self._attempt_count}
+            ttl = min(self._ttl, QUEUED_TTL_MS_MAX) if self._is_queued else self._ttl
+            body = {**self._fields, "ttl_ms": round(ttl), "send": self._attempt_count}
             if self.tokens:
                 body["token"] = self.tokens[0]
             if self._should_wait or self.tokens:
                 # Long polls go only to a responsive node, so that a hung node is detected quickly.
-                is_long_poll = self.is_node_responsive and self.may_long_poll and not self._is_state_stale
+                is_long_poll = self.is_node_responsive and self.may_long_poll and not self._is_state_stale and not self._is_confirming
                 wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if is_long_poll else 0.0
                 body["wait_ms"] = int(wait)
         elif self.exit_status is not None:
@@ -262,7 +275,7 @@ class StateMachine:
             return self._apply_grant(request, response, now)
         elif state == "waiting":
             if self.state == WAITING:
-                self.response = response
+                self.response, self._is_confirming = response, False
             self._record_success(request)
         elif state == "lost":
             self.lose(response, now)
@@ -286,6 +299,10 @@ class StateMachine:
             self._end(LOST, "unknown", now)
             return True
         if self.state == WAITING:
+            self._is_confirming = request.body["ttl_ms"] != round(self._ttl)
+            if self._is_confirming:
+                self._record_success(request)
+                return True
             self.grants, self._max_hold_ends_at = response["locks"], now + self._max_hold
         self.state, self.tokens = HELD, tokens
         self.local_deadline = min(max(self.local_deadline, local_deadline), self._max_hold_ends_at)

@@ -13,6 +13,7 @@ use crate::connection::retry_decision::RetryDecision;
 use crate::connection::stream::{Stream, StreamError};
 use crate::error::Error;
 use crate::hold::acquire::deadlines::{AttemptLimits, Deadlines};
+use crate::hold::acquire::phase::Phase;
 use crate::hold::acquire::request::{AcquireHandle, AcquireOutcome, AcquireSpec, CancelOutcome, LeaseSpec, Wait};
 use crate::hold::inner::{ClientInner, RenewalOutcome};
 use crate::ids::LeaseId;
@@ -52,6 +53,7 @@ pub(crate) struct AcquireCall<'a> {
     inner: &'a Arc<ClientInner>,
     spec: &'a AcquireSpec,
     wait: Wait,
+    pub(super) phase: Phase,
     deadlines: Deadlines,
     /// Whether any attempt has been sent, under any request id.
     has_sent_attempt: bool,
@@ -72,6 +74,7 @@ impl<'a> AcquireCall<'a> {
             inner,
             spec,
             wait,
+            phase: Phase::first(spec.lease, wait),
             deadlines: Deadlines::new(wait_deadline, inner.options.call_timeout, inner.clock.now()),
             has_sent_attempt: false,
             has_logged_rate_limit: false,
@@ -117,7 +120,7 @@ impl<'a> AcquireCall<'a> {
             let sent_at = self.inner.clock.now();
             let AttemptLimits { wait_ms, timeout, node_timeout_ms } =
                 self.deadlines.attempt_limits(self.wait, sent_at, resend_timeout);
-            let operation = request.next_attempt(self.spec, wait_ms);
+            let operation = request.next_attempt(self.spec, self.phase, wait_ms);
             self.has_sent_attempt = true;
             let result = with_timeout(timeout, stream.call(operation, node_timeout_ms)).await;
             let is_result = matches!(result, Some(Ok(Answer::Acquire(_))));
@@ -301,13 +304,14 @@ impl<'a> AcquireCall<'a> {
         let mut deadline = sent_at.after(inner.options.minus_drift(ttl));
         // The local deadline is measured from the first attempt, so a slow response may leave too little of the TTL.
         // For a grant that was made after queueing, the send time gives no usable deadline at all, and the node sets
-        // `confirm`. In both cases, renew the lease first.
-        let needs_renewal = match self.spec.lease {
-            LeaseSpec::OwnLease { ttl_ms } => inner.time_until(deadline) < Duration::from_millis(ttl_ms) / 2,
-            LeaseSpec::Session(_) | LeaseSpec::Convert(_) => false,
+        // `confirm`. In both cases, renew the lease first. A renewal with 0 keeps the lease's TTL.
+        let (needs_renewal, new_ttl_ms) = match self.spec.lease {
+            LeaseSpec::OwnLease { ttl_ms } if self.phase == Phase::Waiting => (true, ttl_ms),
+            LeaseSpec::OwnLease { ttl_ms } => (inner.time_until(deadline) < Duration::from_millis(ttl_ms) / 2, 0),
+            LeaseSpec::Session(_) | LeaseSpec::Convert(_) => (false, 0),
         };
         if granted.confirm || needs_renewal {
-            match inner.renew(&lease, 0, inner.call_deadline()).await.map_err(confirmation_error)? {
+            match inner.renew(&lease, new_ttl_ms, inner.call_deadline()).await.map_err(confirmation_error)? {
                 RenewalOutcome::Alive { deadline: renewed_deadline, ttl: renewed_ttl } => {
                     (deadline, ttl) = (renewed_deadline, renewed_ttl)
                 }

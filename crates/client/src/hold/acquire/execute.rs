@@ -6,6 +6,7 @@ use crate::clock::Moment;
 use crate::connection::pauses::with_timeout_unless_paused;
 use crate::error::Error;
 use crate::hold::acquire::call::{AcquireCall, RequestOutcome};
+use crate::hold::acquire::phase::Phase;
 use crate::hold::acquire::request::{AcquireHandle, AcquireOutcome, AcquireSpec, CancelStateSender, LeaseSpec, Wait};
 use crate::hold::inner::ClientInner;
 use crate::hold::pending_releases::{PendingRelease, wait_for_releases};
@@ -89,6 +90,7 @@ pub(crate) async fn execute_acquire(
                     return Ok(AcquireOutcome::TimedOut);
                 }
             }
+            AcquireOutcome::Busy(_) if call.phase == Phase::Trying => call.phase = Phase::Waiting,
             // The holder is a guard that this client has dropped, and this request reached the cluster before the
             // guard's release did.
             AcquireOutcome::Busy(_) if !retried && !releasing.is_empty() => {

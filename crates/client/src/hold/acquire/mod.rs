@@ -6,4 +6,5 @@ pub(crate) mod builder;
 pub(crate) mod call;
 mod deadlines;
 pub(crate) mod execute;
+mod phase;
 pub(crate) mod request;

@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::clock::Moment;
 use crate::connection::backoff::Backoff;
 use crate::error::{Deadlock, Error};
+use crate::hold::acquire::phase::Phase;
 use crate::hold::held_lease::ParentLease;
 use crate::hold::inner::{CLEANUP_ATTEMPT_TIMEOUT, CLEANUP_TOTAL_TIMEOUT, ClientInner};
 use crate::ids::{SessionId, Token};
@@ -140,7 +141,7 @@ impl AcquireHandle {
     }
 
     /// Builds the next attempt. Increments the attempt number, and records the time of the first attempt.
-    pub(crate) fn next_attempt(&mut self, spec: &AcquireSpec, wait_ms: Option<u64>) -> Operation {
+    pub(super) fn next_attempt(&mut self, spec: &AcquireSpec, phase: Phase, wait_ms: Option<u64>) -> Operation {
         self.attempt = self.attempt.saturating_add(1);
         self.first_sent_at.get_or_insert(self.inner.clock.now());
         let (ttl_ms, session, replaces) = match spec.lease {
@@ -148,6 +149,7 @@ impl AcquireHandle {
             LeaseSpec::Session(session) => (0, session.to_string(), 0),
             LeaseSpec::Convert(token) => (0, String::new(), token.0),
         };
+        let (ttl_ms, wait_ms) = phase.ttl_and_wait(ttl_ms, wait_ms);
         Operation::Acquire(v1::AcquireRequest {
             namespace: spec.namespace.clone(),
             locks: spec.locks.iter().map(LockSpec::to_wire).collect(),

@@ -83,6 +83,8 @@ public final class Hold {
     private int pauseCount;
     /** Whether the wait ended during a pause, with no response since. The locks may have been granted meanwhile. */
     private boolean isStateStale;
+    /** Whether the locks were granted for less than the full TTL. The hold waits until a request has extended them. */
+    private boolean isConfirming;
 
     /** When to stop retrying the release, because any grant for this id has expired by then. */
     private long releaseDeadline;
@@ -284,6 +286,10 @@ public final class Hold {
         return state != State.WAITING && state != State.HELD;
     }
 
+    private boolean isAwaitingGrant() {
+        return isQueued() && !isConfirming;
+    }
+
     private boolean isExtending() {
         return keepUntil != 0 && !isKept;
     }
@@ -297,7 +303,7 @@ public final class Hold {
     private void checkDeadlines(long now) {
         if (state == State.HELD) {
             expireIfDue(deadline, now);
-        } else if (isQueued() && retries.isEmpty() && !isStateStale && now >= spec.deadline()) {
+        } else if (isAwaitingGrant() && retries.isEmpty() && !isStateStale && now >= spec.deadline()) {
             end(State.REFUSED, "timeout", now);
         } else if (state == State.WAITING && now >= giveUpAt()) {
             end(State.FAILED, "unreachable", now);
@@ -311,6 +317,9 @@ public final class Hold {
      * long as a try-lock, unless every address has failed.
      */
     private long giveUpAt() {
+        if (isConfirming) {
+            return retries.unreachableAt();
+        }
         long firstAttemptEnd = Math.max(spec.deadline(), startedAt + Constants.TRY_LOCK);
         if (!hasSent()) {
             return isAwaitingRelease ? Math.min(firstAttemptEnd, startedAt + Constants.UNREACHABLE) : Clock.NEVER;
@@ -337,6 +346,9 @@ public final class Hold {
         if (lastCompleted == null) {
             return requestKind() == RequestKind.NEW ? Math.max(sendAt, notBefore) : sendAt;
         }
+        if (isConfirming) {
+            return lastCompleted.sentAt();
+        }
         if (!mayLongPoll) {
             return lastCompleted.sentAt() + spec.pollInterval();
         }
@@ -361,15 +373,15 @@ public final class Hold {
                 body.put(ExitStatus.FIELD, status);
             }
         } else {
-            long ttl = hasEnded() ? Math.max(keepUntil - now, Settings.TTL_MIN.toNanos()) : spec.ttl();
             body.putAll(spec.fields());
-            body.put("ttl_ms", NANOSECONDS.toMillis(ttl));
+            body.put("ttl_ms", NANOSECONDS.toMillis(nextTtl(now)));
             body.put("send", ++holdRequestCount);
             if (wasGranted()) {
                 body.put("token", tokens.get(0));
             }
             if (spec.shouldWait() || wasGranted()) {
-                wait = isResponsive && mayLongPoll && !isStateStale && !hasEnded() ? spec.pollInterval() : 0;
+                boolean isLongPoll = isResponsive && mayLongPoll && !isStateStale && !isConfirming && !hasEnded();
+                wait = isLongPoll ? spec.pollInterval() : 0;
                 body.put("wait_ms", NANOSECONDS.toMillis(wait));
             }
             if (!hasEnded()) {
@@ -386,6 +398,13 @@ public final class Hold {
         return current;
     }
 
+    private long nextTtl(long now) {
+        if (hasEnded()) {
+            return Math.max(keepUntil - now, Settings.TTL_MIN.toNanos());
+        }
+        return isAwaitingGrant() ? spec.queuedTtl() : spec.ttl();
+    }
+
     /** Returns false if the response is unusable. */
     private boolean onHoldResponse(HoldRequest request, Fields response, long now) {
         var reported = response.string("state");
@@ -394,6 +413,7 @@ public final class Hold {
         } else if (reported.equals("waiting")) {
             if (state == State.WAITING) {
                 lastResponse = response;
+                isConfirming = false;
             }
             recordSuccess(request);
         } else if (reported.equals("lost")) {
@@ -417,11 +437,15 @@ public final class Hold {
             return false;
         } else if (state == State.HELD && !granted.equals(tokens)) { // The original grant was lost.
             end(State.LOST, "unknown", now);
+        } else if (state == State.WAITING && request.ttlMillis() < NANOSECONDS.toMillis(spec.ttl())) {
+            isConfirming = true;
+            recordSuccess(request);
         } else {
             if (state == State.WAITING) {
                 maxHold = Deadline.after(spec.maxHold(), now, HoldStatus.MAX_HOLD);
             }
             state = State.HELD;
+            isConfirming = false;
             tokens = granted;
             grant = response;
             deadline = new Deadline(Math.max(deadline.at(), leaseEnd), HoldStatus.EXPIRED).limitedBy(maxHold);

@@ -16,4 +16,9 @@ record HoldRequest(
         Map<String, Object> body,
         long sentAt,
         long waitTime,
-        long overdueAt) {}
+        long overdueAt) {
+    /** Returns the TTL of a hold request. A release has none. */
+    long ttlMillis() {
+        return (Long) body.get("ttl_ms");
+    }
+}

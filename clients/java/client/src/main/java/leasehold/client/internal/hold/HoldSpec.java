@@ -17,6 +17,12 @@ record HoldSpec(Map<String, Object> fields, long ttl, boolean shouldWait, long d
     private static final long POLL_INTERVAL_MAX = SECONDS.toNanos(10);
     private static final long RESPONSE_TIMEOUT_MAX = MILLISECONDS.toNanos(2_500);
     private static final long RENEWAL_DELAY_MAX = SECONDS.toNanos(1);
+    private static final long QUEUED_TTL_MAX = SECONDS.toNanos(30);
+
+    /** Returns the TTL of a queued hold. If this process never receives the grant, the locks are blocked that long. */
+    long queuedTtl() {
+        return Math.min(ttl, QUEUED_TTL_MAX);
+    }
 
     long pollInterval() {
         return Math.min(ttl / 6, POLL_INTERVAL_MAX);
