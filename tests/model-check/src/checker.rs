@@ -1,5 +1,6 @@
 //! Explores every state of a scenario with stateright.
 
+use std::hash::Hash;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,6 +9,7 @@ use stateright::{Checker, HasDiscoveries, Model, Path, Property};
 use super::action::{self, Action};
 use super::coverage::CoveragePoint;
 use super::invariant::{Invariant, Violation};
+use super::lock_calls::LockCallModel;
 use super::run::Context;
 use super::scenario::Scenario;
 use super::state::State;
@@ -35,7 +37,7 @@ pub struct Report {
 /// Adapts a scenario to stateright. The `Context` is shared so that the report can read its coverage afterward.
 struct ScenarioModel(Arc<Context>);
 
-const SAFETY_PROPERTY: &str = "no rule is broken";
+pub(super) const SAFETY_PROPERTY: &str = "no rule is broken";
 
 impl Model for ScenarioModel {
     type State = State;
@@ -67,13 +69,33 @@ impl Model for ScenarioModel {
 
 /// Explores a scenario exhaustively, stopping at the first violation.
 #[must_use]
-#[expect(clippy::disallowed_methods, reason = "the elapsed time is only reported")]
 pub fn check(scenario: Scenario, threads: usize) -> Report {
-    let started = Instant::now();
     let context = Arc::new(Context::new(scenario));
-    let model = ScenarioModel(Arc::clone(&context));
+    match context.scenario.repeated_lock {
+        Some(plan) => {
+            search(LockCallModel::new(Arc::clone(&context), plan), &context, threads, LockCallModel::counterexample)
+        }
+        None => {
+            search(ScenarioModel(Arc::clone(&context)), &context, threads, |model, path| counterexample(&model.0, path))
+        }
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the elapsed time is only reported")]
+fn search<M>(
+    model: M,
+    context: &Context,
+    threads: usize,
+    explain: impl Fn(&M, Path<M::State, M::Action>) -> (Violation, String),
+) -> Report
+where
+    M: Model + Send + Sync + 'static,
+    M::State: Clone + PartialEq + Hash + Send + Sync,
+    M::Action: Clone + PartialEq,
+{
+    let started = Instant::now();
     let checker = model.checker().threads(threads).finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
-    let violation = checker.discoveries().into_iter().next().map(|(_, path)| counterexample(&context, path));
+    let violation = checker.discoveries().into_iter().next().map(|(_, path)| explain(checker.model(), path));
     let required = context.scenario.required_coverage.iter().copied();
     Report {
         name: context.scenario.name,

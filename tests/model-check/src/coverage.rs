@@ -60,6 +60,11 @@ pub enum CoveragePoint {
     HeldSlotSkipped,
     ReservedSlotSkipped,
     LowerSlotReused,
+    WaitAbandoned,
+    AbandonedGrantExpired,
+    UnconfirmedGrantExpired,
+    AbandonAfterOtherCallReturned,
+    ResumedCallRejected,
 }
 
 impl CoveragePoint {
@@ -117,8 +122,15 @@ impl CoveragePoint {
         Self::HeldSlotSkipped,
         Self::ReservedSlotSkipped,
         Self::LowerSlotReused,
+        Self::WaitAbandoned,
+        Self::AbandonedGrantExpired,
+        Self::UnconfirmedGrantExpired,
+        Self::AbandonAfterOtherCallReturned,
+        Self::ResumedCallRejected,
     ];
 }
+
+const _: () = assert!(CoveragePoint::ALL.len() <= u64::BITS as usize, "each point needs a bit of `Coverage`");
 
 /// A thread-safe set of the coverage points reached.
 #[derive(Debug, Default)]

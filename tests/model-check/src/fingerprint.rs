@@ -63,10 +63,14 @@ fn decode_ended_leases(row: &[u8]) -> Vec<LeaseId> {
 fn cap_renewal_count(row: &[u8]) -> Vec<u8> {
     /// Namespace, TTL, deadline, renewal state, force-release count and session.
     type LeaseRow = (String, u64, u64, u32, u32, Option<(String, String, u64, u64)>);
+    /// The tag of the sole call, and its ID.
+    type Tail = (u8, Option<u64>);
     const RENEWAL_STATE_MAX: u32 = 2;
-    let mut lease: LeaseRow = codec::decode(row).expect("a valid lease row");
-    lease.3 = lease.3.min(RENEWAL_STATE_MAX);
-    codec::encode(&lease)
+    const HOLD_BIT: u32 = 1 << 31;
+    let untagged = codec::decode::<LeaseRow>(row).map(|lease| (lease, Tail::default()));
+    let (mut lease, tail) = untagged.or_else(|_| codec::decode(row)).expect("a valid lease row");
+    lease.3 = (lease.3 & HOLD_BIT) | (lease.3 & !HOLD_BIT).min(RENEWAL_STATE_MAX);
+    codec::encode(&(lease, tail))
 }
 
 /// Zeroes the log times in the row that are in the past or after the end of the scenario. They are found by their

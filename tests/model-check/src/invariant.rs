@@ -16,6 +16,10 @@ pub enum Invariant {
     AssumedGrantsAreCompatible,
     /// Abandoning a call never cancels a grant that was reported to the client, or a wait that another call shares.
     AbandonIsIsolated,
+    /// No cleanup shortens or ends a grant that any `Lock` call has returned.
+    ReturnedGrantsSurviveCleanup,
+    /// No late copy of a `Lock` acquires or queues after its `Unlock`.
+    UnlockIsFinal,
     /// Every token is greater than all earlier ones.
     TokensIncrease,
     /// No request stays queued unless something blocks it.
@@ -59,6 +63,8 @@ impl Invariant {
             Self::AssumedGrantsAreHeld => "beliefs are true",
             Self::AssumedGrantsAreCompatible => "beliefs are compatible",
             Self::AbandonIsIsolated => "nothing is taken back",
+            Self::ReturnedGrantsSurviveCleanup => "returned grants survive cleanup",
+            Self::UnlockIsFinal => "unlock is final",
             Self::TokensIncrease => "tokens grow",
             Self::UnblockedWaitersAreGranted => "unblocked waiters are granted",
             Self::QueueOrderIsPreserved => "the queue keeps its order",

@@ -10,6 +10,8 @@
 //! response to its latest call. When a force-release is reported, it looks up which grants it still holds. It never
 //! retries a request ID that has been idle for longer than the maximum call duration.
 //!
+//! A scenario with a [`RepeatedLockPlan`] has no such clients. It models the `Lock` calls of one request instead.
+//!
 //! States that differ only in unobservable IDs count as one. Which of them is visited first depends on thread
 //! scheduling, so state counts can differ between runs by a few in ten thousand.
 //!
@@ -27,6 +29,7 @@ mod events;
 mod fingerprint;
 mod invariant;
 mod liveness;
+mod lock_calls;
 mod machine_state;
 mod message;
 mod modes;
@@ -44,6 +47,7 @@ mod view;
 pub use checker::{Report, check};
 pub use coverage::{Coverage, CoveragePoint};
 pub use invariant::{Invariant, Violation};
+pub use lock_calls::RepeatedLockPlan;
 pub use scenario::{
     AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LOCK_NAMES, LeasePlan, LockIndex, SHARED, Scenario,
     SessionPlan, TaskPlan, permits_mode,

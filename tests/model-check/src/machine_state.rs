@@ -75,7 +75,7 @@ pub(super) fn initial_state(run: &Context) -> Arc<MachineState> {
 }
 
 /// Bootstraps a state machine and opens the initially open sessions in the same entry.
-fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
+pub(super) fn bootstrapped_machine(scenario: &Scenario) -> StateMachine {
     let mut machine = StateMachine::new().with_bounds(scenario.bounds);
     let bootstrap = Operation::Bootstrap(BootstrapCluster {
         cluster: ClusterId(1),
@@ -168,7 +168,7 @@ impl MachineState {
     }
 }
 
-fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
+pub(super) fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());
     format!("the machine panics: {}", text.unwrap_or("without a text"))
 }

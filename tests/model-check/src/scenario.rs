@@ -3,6 +3,7 @@
 use leasehold_state_machine::{Bounds, Limits, Mode, REQUEST_RETENTION_MS};
 
 use super::coverage::CoveragePoint;
+use super::lock_calls::RepeatedLockPlan;
 use super::seeded::SeededBug;
 
 /// An index into [`LOCK_NAMES`].
@@ -25,6 +26,8 @@ pub struct Scenario {
     /// Identifies the scenario in reports and on the command line.
     pub name: &'static str,
     pub clients: Vec<ClientPlan>,
+    /// If set, the scenario models the calls of a repeated `Lock` instead of `clients`.
+    pub repeated_lock: Option<RepeatedLockPlan>,
     /// Total number of steps by which time can advance.
     pub steps_max: u8,
     /// Milliseconds of log time per step.
@@ -50,6 +53,7 @@ impl Scenario {
         Self {
             name,
             clients,
+            repeated_lock: None,
             steps_max,
             step_ms: 10,
             commands_advance_time: false,
@@ -59,6 +63,11 @@ impl Scenario {
             seeded_bug: None,
             required_coverage: Vec::new(),
         }
+    }
+
+    #[must_use]
+    pub fn with_repeated_lock(name: &'static str, steps_max: u8, step_ms: u64, plan: RepeatedLockPlan) -> Self {
+        Self { repeated_lock: Some(plan), step_ms, ..Self::new(name, steps_max, Vec::new()) }
     }
 
     #[must_use]

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use leasehold_state_machine::Mode;
+use leasehold_state_machine::{Mode, REQUEST_RETENTION_MS, UNSERVED_MS_MAX};
 
 use super::coverage::CoveragePoint::{self, *};
+use super::lock_calls::RepeatedLockPlan;
 use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LockIndex, SHARED, Scenario, permits_mode};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +51,8 @@ pub fn all_scenarios(size: ScenarioSize) -> Vec<Scenario> {
         deferred_expiry(size),
         low_water_marks(size),
         request_id_expiry(size),
+        repeated_lock(size),
+        lock_after_unlock(size),
     ]
 }
 
@@ -430,6 +433,44 @@ pub fn request_id_expiry(size: ScenarioSize) -> Scenario {
     let clients = vec![client(acquire(0)), client(acquire(1))];
     let scenario = Scenario::new("forgetting", 5, clients).with_request_id_expiry();
     scenario.require_coverage(&[AttemptPastDeadline, AttemptAlreadyEnded, CancelNotFound])
+}
+
+/// Two calls serve one `Lock`, and either may break off. An abandoned or unconfirmed grant outlasts one step, and a
+/// returned one outlasts two.
+#[must_use]
+pub fn repeated_lock(size: ScenarioSize) -> Scenario {
+    let plan = RepeatedLockPlan {
+        ttl_steps: 2,
+        wait_steps: 2,
+        competitor_uses: 1,
+        enqueues_max: 2,
+        may_try: true,
+        may_refresh: size.pick(false, true),
+    };
+    Scenario::with_repeated_lock("repeated lock", size.pick(2, 3), UNSERVED_MS_MAX * 2 / 3, plan).require_coverage(&[
+        GrantAfterWait,
+        WaitAbandoned,
+        AbandonedGrantExpired,
+        UnconfirmedGrantExpired,
+        AbandonAfterOtherCallReturned,
+    ])
+}
+
+/// The record of an `Unlock` is removed after two steps, while commands are in flight and nodes are paused. A fourth
+/// step would also remove the record of an expired grant, so that a call could begin a new use of the ID.
+#[must_use]
+pub fn lock_after_unlock(size: ScenarioSize) -> Scenario {
+    let plan = RepeatedLockPlan {
+        ttl_steps: 1,
+        wait_steps: 1,
+        competitor_uses: 1,
+        enqueues_max: 2,
+        may_try: false,
+        may_refresh: size.pick(false, true),
+    };
+    let scenario =
+        Scenario::with_repeated_lock("lock after unlock", size.pick(2, 3), REQUEST_RETENTION_MS * 2 / 3, plan);
+    scenario.require_coverage(&[AttemptAlreadyEnded, AttemptPastDeadline, ResumedCallRejected])
 }
 
 /// Returns the union of the scenarios' required coverage points.

@@ -35,4 +35,8 @@ pub enum SeededBug {
     RollsBackState,
     /// A client keeps acting as the exclusive holder until it receives the response to its downgrade.
     AppliesDowngradeLate,
+    /// All `Lock` calls of a request have the same call ID.
+    SharesCallId,
+    /// A `Lock` call does not mark its later commands as resumed.
+    OmitsResumedFlag,
 }

@@ -42,9 +42,16 @@ const SLOW_SCENARIOS: [&str; 9] = [
 fn small_scenarios_satisfy_all_invariants() {
     let (slow, quick): (Vec<Scenario>, _) = scenarios::all_scenarios(ScenarioSize::Small)
         .into_iter()
+        .filter(|scenario| scenario.repeated_lock.is_none())
         .partition(|scenario| SLOW_SCENARIOS.contains(&scenario.name));
     assert_eq!(slow.len(), SLOW_SCENARIOS.len(), "a slow scenario was renamed");
     assert_scenarios_pass(quick);
+}
+
+#[test]
+fn repeated_lock_scenarios_satisfy_all_invariants() {
+    let all = scenarios::all_scenarios(ScenarioSize::Small).into_iter();
+    assert_scenarios_pass(all.filter(|scenario| scenario.repeated_lock.is_some()).collect());
 }
 
 #[test]
@@ -212,4 +219,49 @@ fn detects_reused_request_id() {
 fn detects_state_rollback() {
     let invariants = [Invariant::TokensIncrease, Invariant::AssumedGrantsAreHeld, Invariant::RejectionIsFinal];
     assert_bug_detected(scenarios::three_client_queue(ScenarioSize::Small), SeededBug::RollsBackState, &invariants);
+}
+
+#[test]
+fn detects_lock_call_that_returns_unconfirmed_grant() {
+    assert_bug_detected(
+        scenarios::repeated_lock(ScenarioSize::Small),
+        SeededBug::SkipsGrantConfirmation,
+        &[Invariant::ReturnedGrantsSurviveCleanup],
+    );
+}
+
+#[test]
+fn detects_lock_call_that_returns_grant_of_other_call() {
+    assert_bug_detected(
+        scenarios::repeated_lock(ScenarioSize::Small),
+        SeededBug::RespondsBeforeApply,
+        &[Invariant::ReturnedGrantsSurviveCleanup],
+    );
+}
+
+#[test]
+fn detects_lock_calls_with_one_call_id() {
+    assert_bug_detected(
+        scenarios::repeated_lock(ScenarioSize::Small),
+        SeededBug::SharesCallId,
+        &[Invariant::ReturnedGrantsSurviveCleanup],
+    );
+}
+
+#[test]
+fn detects_lock_call_that_resumes_as_new() {
+    assert_bug_detected(
+        scenarios::lock_after_unlock(ScenarioSize::Small),
+        SeededBug::OmitsResumedFlag,
+        &[Invariant::UnlockIsFinal],
+    );
+}
+
+#[test]
+fn detects_lock_call_without_deadline() {
+    assert_bug_detected(
+        scenarios::lock_after_unlock(ScenarioSize::Small),
+        SeededBug::OmitsCallDeadline,
+        &[Invariant::UnlockIsFinal],
+    );
 }
