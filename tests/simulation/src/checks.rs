@@ -17,6 +17,7 @@ use super::disk::SimDisk;
 use super::faults::SimFault;
 use super::host::data_dir;
 use super::membership::{MembershipChange, MembershipDriver};
+use super::mutex::LoggedHolds;
 use super::run::{InjectedFault, SimRun, TargetRole};
 use super::timeline::Timeline;
 
@@ -166,13 +167,15 @@ impl SimRun<'_> {
             self.env.monitor.record_violation("no complete log to check the clients of other APIs against".to_owned());
             return grants;
         };
-        let timeline = Timeline::replay(log, owners_and_watches.iter().flat_map(|(owners, _)| owners.used_locks()));
+        let locks = owners_and_watches.iter().flat_map(|(owners, _)| owners.used_locks());
+        let mut holds = LoggedHolds::default();
+        let timeline = Timeline::replay(log, locks, |entry, events, model| holds.record_entry(entry, events, model));
         if let Some((owners, watches)) = owners_and_watches {
             watches.check(&timeline.events);
             grants.extend(owners.check(&timeline));
         }
         if let Some(clients) = mutex_clients {
-            grants.extend(clients.check(&timeline, self.is_fault_free(), &mut history.records));
+            grants.extend(clients.check(&holds, self.is_fault_free(), &mut history.records));
         }
         grants
     }

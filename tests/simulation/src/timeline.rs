@@ -53,12 +53,18 @@ pub(super) struct Timeline {
 }
 
 impl Timeline {
-    /// Replays a complete log, and records the states of `locks`.
-    pub(super) fn replay(log: &NodeLog, locks: impl IntoIterator<Item = String>) -> Self {
+    /// Replays a complete log, and records the states of `locks`. Calls `on_applied` after each entry.
+    pub(super) fn replay(
+        log: &NodeLog,
+        locks: impl IntoIterator<Item = String>,
+        mut on_applied: impl FnMut(&DumpEntry, &[Event], &Model),
+    ) -> Self {
         let states = locks.into_iter().map(|lock| (lock, BTreeMap::from([(0, LockState::Free)]))).collect();
         let (mut timeline, mut model) = (Self { states, ..Self::default() }, Model::new(Bounds::default()));
         for entry in log.committed_entries().filter(|entry| entry.kind == DumpEntryKind::Normal) {
-            timeline.events.extend(model.apply(entry.id(), &entry.batch(), &entry.outcomes).events);
+            let events = model.apply(entry.id(), &entry.batch(), &entry.outcomes).events;
+            on_applied(entry, &events, &model);
+            timeline.events.extend(events);
             timeline.record_renewals(entry);
             for (lock, states) in &mut timeline.states {
                 let state = model.lock_view(NAMESPACE, lock).as_ref().map_or(LockState::Free, LockState::from_view);

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tonic::{Code, Request, Status};
 
-use super::call::{LockRequest, Method, Protocol, Reply, Success, Wait};
+use super::call::{LockRequest, Method, Protocol, Reply, Success, Target, Wait};
 use crate::clock::HostClock;
 use crate::host::{client_options, http_address};
 use crate::net::SimNetwork;
@@ -58,12 +58,12 @@ pub(super) enum Connection {
 
 impl Connection {
     /// Makes one call. Dropping the future resets its gRPC stream, or closes its HTTP connection.
-    pub(super) async fn call(self, method: Method, request: &LockRequest, handle: &str) -> Reply {
+    pub(super) async fn call(self, method: Method, request: &LockRequest, target: Target) -> Reply {
         match self {
             Self::Grpc(stub) => {
-                Box::pin(call_grpc(stub, method, request, handle.to_owned())).await.map_or_else(classify, Reply::Ok)
+                Box::pin(call_grpc(stub, method, request, target)).await.map_or_else(classify, Reply::Ok)
             }
-            Self::Http(stream, node) => call_http(stream, node, method, request, handle)
+            Self::Http(stream, node) => call_http(stream, node, method, request, target)
                 .await
                 .unwrap_or_else(|error| Reply::Undecided(error.to_string())),
         }
@@ -73,12 +73,13 @@ impl Connection {
 fn lock_message(request: &LockRequest) -> v1::MutexLockRequest {
     v1::MutexLockRequest {
         name: request.name.clone(),
+        request_id: request.id.clone(),
         ttl_ms: request.ttl_ms,
         try_lock: request.wait == Wait::Try,
-        namespace: String::new(),
         owner: request.owner.clone(),
         shared: request.mode == Mode::Shared,
         limit: if let Mode::Permits { limit, .. } = request.mode { limit } else { 0 },
+        ..Default::default()
     }
 }
 
@@ -86,7 +87,7 @@ async fn call_grpc(
     mut stub: MutexServiceClient<AuthChannel>,
     method: Method,
     request: &LockRequest,
-    handle: String,
+    Target { request_id, handle }: Target,
 ) -> tonic::Result<Success> {
     match method {
         Method::Lock => {
@@ -94,7 +95,7 @@ async fn call_grpc(
             if let Wait::ForMs(ms) = request.wait {
                 message.set_timeout(Duration::from_millis(ms));
             }
-            let MutexLockResponse { handle, fencing_token, renew_after_ms, valid_for_ms } =
+            let MutexLockResponse { handle, fencing_token, renew_after_ms, valid_for_ms, .. } =
                 stub.lock(message).await?.into_inner();
             Ok(Success { handle, fencing_token, renew_after_ms, valid_for_ms })
         }
@@ -103,7 +104,10 @@ async fn call_grpc(
                 stub.renew(v1::MutexRenewRequest { handle }).await?.into_inner();
             Ok(Success { renew_after_ms, valid_for_ms, ..Success::default() })
         }
-        Method::Unlock => stub.unlock(v1::MutexUnlockRequest { handle }).await.map(|_| Success::default()),
+        Method::Unlock => {
+            stub.unlock(v1::MutexUnlockRequest { handle, request_id, exit_status: None }).await?;
+            Ok(Success::default())
+        }
     }
 }
 
@@ -126,13 +130,15 @@ async fn call_http(
     node: u64,
     method: Method,
     request: &LockRequest,
-    handle: &str,
+    Target { request_id, handle }: Target,
 ) -> Result<Reply> {
     let (path, body) = match method {
         Method::Lock => {
-            let v1::MutexLockRequest { name, ttl_ms, try_lock, owner, shared, limit, .. } = lock_message(request);
+            let v1::MutexLockRequest { name, request_id, ttl_ms, try_lock, owner, shared, limit, .. } =
+                lock_message(request);
             let mut body = json!({
                 "name": name, "ttl_ms": ttl_ms, "try_lock": try_lock, "owner": owner, "shared": shared, "limit": limit,
+                "request_id": request_id,
             });
             if let Wait::ForMs(ms) = request.wait {
                 body["wait_ms"] = ms.into();
@@ -140,7 +146,7 @@ async fn call_http(
             ("lock", body.to_string())
         }
         Method::Renew => ("renew", json!({ "handle": handle }).to_string()),
-        Method::Unlock => ("unlock", json!({ "handle": handle }).to_string()),
+        Method::Unlock => ("unlock", json!({ "handle": handle, "request_id": request_id }).to_string()),
     };
     let message = format!(
         "POST /v1/mutex/{path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\

@@ -1,8 +1,8 @@
 //! Converts calls into the records of the common history.
 //!
-//! The client never sees its request id, lease or slot, so those come from the log. A `Lock` that returned neither a
-//! grant nor busy has no record: as one with an unknown outcome, it would justify every later denial of its lock. It
-//! justifies denials only while the log has its wait or grant.
+//! The request id of the hold, its lease and its slot come from the log. A `Lock` that returned neither a grant nor busy
+//! has no record: as one with an unknown outcome, it would justify every later denial of its lock. It justifies denials
+//! only while the log has its wait or grant.
 
 use std::sync::Arc;
 
@@ -28,17 +28,35 @@ pub(super) fn records(round: &Round, hold: &LoggedHold) -> Vec<Record> {
         call,
         response,
     };
-    let grant = hold.grant.filter(|grant| Some(grant.token) == round.token());
+    let grant = hold.span_of(round.token()).and_then(|span| span.grant);
     let calls = round.calls.iter().filter_map(|call| {
         let converted = convert(round, call, grant)?;
         let completed_at = call.end.as_ref().map(|end| end.at).filter(|_| converted.1 != Response::Unknown);
-        Some(record(call.sent_at, completed_at, converted))
+        // Any earlier copy may have acquired the grant, but its TTL counts from the copy that returned it.
+        let is_grant = matches!(converted.1, Response::Granted { .. });
+        let invoked_at = if is_grant { round.calls[0].sent_at } else { call.sent_at };
+        Some(Record { first_sent_at: Some(call.sent_at), ..record(invoked_at, completed_at, converted) })
+    });
+    // The checks take the first record of a grant for the first response that showed it.
+    let (mut grants, others): (Vec<_>, Vec<_>) = calls.partition(|record| record.as_grant().is_some());
+    grants.sort_by_key(|record| record.completed_at);
+    let unseen_renewal = grant.filter(|grant| was_renewed_unseen(round, grant)).map(|grant| {
+        let lease = grant.lease.to_string().into();
+        let renewal = Renew { lease, token: Some(grant.token), ttl_ms: round.request.ttl_ms.into() };
+        record(round.calls[0].sent_at, None, (Call::Renew(renewal), Response::Unknown))
     });
     let uses = round.worked_at.iter().filter_map(|at| {
         let assumption = Call::AssumeHeld { token: grant?.token };
         Some(record(*at, Some(*at), (assumption, Response::Held)))
     });
-    calls.chain(uses).collect()
+    grants.into_iter().chain(others).chain(unseen_renewal).chain(uses).collect()
+}
+
+/// Returns whether a copy of the `Lock` that failed may have renewed the grant after the last successful call.
+fn was_renewed_unseen(round: &Round, grant: &LoggedGrant) -> bool {
+    let successes =
+        round.ended_calls().filter(|(call, end)| call.method != Method::Unlock && matches!(end.reply, Reply::Ok(_)));
+    round.calls_of(Method::Lock).count() > 1 && grant.renewed_index > successes.map(|(_, end)| end.index).max()
 }
 
 fn convert(round: &Round, call: &MutexCall, grant: Option<LoggedGrant>) -> Option<(Call, Response)> {
@@ -87,9 +105,9 @@ fn convert(round: &Round, call: &MutexCall, grant: Option<LoggedGrant>) -> Optio
     })
 }
 
-/// Returns when a hold whose client received no grant was queued or granted.
+/// Returns when a hold was queued or granted, except for the grant that its client received and the wait for that.
 pub(super) fn leftovers(round: &Round, hold: &LoggedHold, applied_at: &dyn Fn(u64) -> Moment) -> Vec<UnrecordedGrant> {
-    let spans = hold.spans.iter().filter(|_| round.token().is_none());
+    let spans = hold.spans.iter().filter(|span| !span.has_token(round.token()));
     let leftovers = spans.map(|span| UnrecordedGrant {
         lock: qualified_name(round),
         from: applied_at(span.first_index),

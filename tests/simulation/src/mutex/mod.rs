@@ -1,14 +1,18 @@
 //! Clients of `Lock`, `Renew` and `Unlock`, over gRPC and HTTP. They contend with the clients of all other APIs.
 //!
-//! [`worker`] chooses the calls, and [`connection`] sends them. After the run, [`checker`] compares each response with
-//! the log (C16), and [`history`] converts the calls into records for the checks that all native clients undergo.
+//! [`worker`] chooses the calls, [`caller`] records them, and [`connection`] sends them. After the run, [`checker`]
+//! compares each response with the log, and [`invariants`] checks that repeating a `Lock` is safe (C16).
+//! [`history`] converts the calls into records for the checks that all native clients undergo.
 
 mod call;
+mod caller;
+mod cases;
 mod checker;
 #[cfg(test)]
 mod checker_tests;
 mod connection;
 mod history;
+mod invariants;
 mod logged_hold;
 mod worker;
 
@@ -23,12 +27,12 @@ use rand::{RngExt, SeedableRng};
 use turmoil::Sim;
 
 use self::call::{Protocol, Round};
+use self::caller::Caller;
 use self::checker::RoundChecker;
 use self::connection::Connector;
-use self::logged_hold::holds_by_owner;
+pub(super) use self::logged_hold::LoggedHolds;
 use self::worker::MutexWorker;
 use super::monitor::Monitor;
-use super::timeline::Timeline;
 use crate::random::SeededRng;
 
 pub(super) const HOSTS: [&str; 2] = ["mutex-0", "mutex-1"];
@@ -61,8 +65,10 @@ impl MutexClients {
 
     async fn run(self, seed: u64, stop: CancellationToken) -> turmoil::Result {
         let (mut random, connector) = (SeededRng::seed_from_u64(seed), Connector::new());
-        let workers =
-            WORKERS.map(|protocol| MutexWorker::new(&self, &connector, protocol, SeededRng::from_rng(&mut random)));
+        let workers = WORKERS.map(|protocol| {
+            let caller = Caller { clients: &self, connector: &connector, protocol };
+            MutexWorker::new(caller, SeededRng::from_rng(&mut random))
+        });
         stop.run_until_cancelled(join_all(workers.into_iter().map(MutexWorker::run))).await;
         Ok(())
     }
@@ -71,20 +77,20 @@ impl MutexClients {
     /// explain some denials. `is_fault_free` is whether all nodes and links were healthy throughout.
     pub(super) fn check(
         &self,
-        timeline: &Timeline,
+        holds: &LoggedHolds,
         is_fault_free: bool,
         records: &mut Vec<Record>,
     ) -> Vec<UnrecordedGrant> {
-        let (holds, applied_at) = (holds_by_owner(&timeline.events), |index| self.monitor.first_applied_at(index));
+        let applied_at = |index| self.monitor.first_applied_at(index);
         let mut leftovers = Vec::new();
         for round in self.rounds.lock().iter() {
-            let hold = holds.get(&*round.request.owner).cloned().unwrap_or_default();
+            let hold = holds.get(&round.request.owner).cloned().unwrap_or_default();
             let checker = RoundChecker { round, hold: &hold, applied_at: &applied_at };
-            for case in checker.cases() {
+            for case in cases::reached(round, &hold) {
                 self.monitor.record_cases(&format!("{}/{case}", round.protocol.name()), 1);
             }
-            if let Some(problem) = checker.find_problem(is_fault_free) {
-                self.monitor.record_violation(format!("C16 (Lock keeps its promises): {problem}: {round:?} {hold:?}"));
+            for (invariant, problem) in checker.find_violations(is_fault_free) {
+                self.monitor.record_violation(format!("{invariant}: {problem}: {round:?} {hold:?}"));
             }
             records.extend(history::records(round, &hold));
             leftovers.extend(history::leftovers(round, &hold, &applied_at));

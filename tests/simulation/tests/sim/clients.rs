@@ -42,10 +42,26 @@ fn lock_renew_and_unlock_keep_their_promises_under_faults() {
         "unlocked-again",
         "unlock-lost",
         "undecided",
+        "repeat-returned-grant",
+        "lock-lost-after-unlock",
+        "unlocked-by-id",
+        "unlocked-without-grant",
+        "unconfirmed-grant-expired",
     ] {
         assert!(summary["cases"][format!("mutex-grpc/{case}")].as_u64() > Some(0), "{case}: {}", summary["cases"]);
     }
     assert!(summary["cases"]["mutex-http/unlocked"].as_u64() > Some(0), "{}", summary["cases"]);
+}
+
+/// One node runs an older build, so the id works, but no node cleans up after a call that has one.
+#[test]
+fn lock_can_be_repeated_below_the_level_of_its_cleanup() {
+    let args = "--seed 2 --once --steps 5000 --clients 2 --round-trip 0 --persistent none --mutex true --level 9";
+    let (output, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+    let count = |case: &str| summary["cases"][format!("mutex-grpc/{case}")].as_u64();
+    assert!(count("repeat-returned-grant") > Some(0) && count("unlocked-by-id") > Some(0), "{}", summary["cases"]);
+    assert_eq!([count("unconfirmed-grant-expired"), count("grant-shortened")], [None, None]);
 }
 
 /// Only a run without faults of nodes or links checks how soon that happens.

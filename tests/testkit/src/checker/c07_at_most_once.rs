@@ -1,6 +1,6 @@
 //! C7: a request id takes effect at most once. However often it is sent, and through whichever nodes, it results in at
-//! most one grant of each of its locks. The exception is that a later attempt may be granted after a cancel undid the
-//! earlier grant.
+//! most one grant of each of its locks. The exception is that the request may be granted again after a cancel undid the
+//! earlier grant, or after that grant expired unconfirmed (M137). C9 checks that no client had received the latter.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,12 +44,19 @@ fn count_canceled_grants(facts: &Facts<'_>, request: RequestId, tokens: &BTreeSe
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{CancelOutcome, LeaseId, LockRequest, Mode, Outcome};
+    use std::num::NonZeroU64;
+
+    use leasehold_state_machine::{
+        Acquire, CancelOutcome, Hold, LeaseId, LeaseRequest, LockCall, LockCallId, LockRequest, Mode, Operation,
+        Outcome,
+    };
 
     use super::super::fixture::{
-        Fixture, acquire_op, acquire_op_with, cancel_op, granted_outcome, granted_outcome_with, request_id,
+        Fixture, acquire_op, acquire_op_with, cancel_op, granted_outcome, granted_outcome_with, queued_outcome,
+        request_id,
     };
     use super::C7;
+    use crate::checker::Invariant::C9;
 
     #[test]
     fn duplicate_request_with_same_token_passes() {
@@ -84,6 +91,21 @@ mod tests {
             .log_release(20, "a", 1, true);
         let fixture = fixture.log_acquire(30, "a", 1, None, granted_outcome("a", 2)).finish_node_log(1);
         fixture.assert_violated(C7, &["C7", &request_id(1).to_string(), "2 times", "token 1", "token 2"]);
+    }
+
+    #[test]
+    fn second_grant_passes_only_if_no_client_received_the_unconfirmed_one() {
+        let Operation::Acquire(acquire) = acquire_op("a", 2, 0, Some(9_000)) else { unreachable!() };
+        let acquire = Acquire { lease: LeaseRequest::Hold { ttl_ms: 1_000 }, lowest_unanswered: 0, ..acquire };
+        let call = Some(LockCall { id: LockCallId(NonZeroU64::MIN), node: 1, is_resumed: false });
+        let lock = Operation::Hold(Hold { acquire, token: None, call });
+        let log = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
+        let log = log.log_entry(20, lock.clone(), queued_outcome(0, 9_020)).log_release(30, "a", 1, true);
+        let log = log.log_tick(1_000).log_entry(1_031, lock, granted_outcome("a", 3)).finish_node_log(1);
+        let second = log.clone().with_grant_after_wait("a", 2, 15, 1_040).replace_last_token(3);
+        second.assert_holds_with_valid_log(C7);
+        second.assert_holds(C9);
+        log.with_grant_after_wait("a", 2, 15, 40).assert_violated(C9, &["token 2", "Cancelled"]);
     }
 
     #[test]
