@@ -18,6 +18,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, Stream, stream};
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Sleep;
@@ -35,17 +36,27 @@ use crate::names::is_localhost;
 /// The delay after a failed accept. If the process is out of file descriptors, an immediate retry would fail too.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How long sent data may remain unacknowledged. By default, a write to a dead machine takes about 15 minutes to fail.
-#[cfg(target_os = "linux")]
-const TCP_USER_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the host at the other end of an accepted connection may acknowledge nothing. By default, a write to a dead
+/// host takes about 15 minutes to fail, and a read never does.
+const HOST_SILENCE_MAX: Duration = Duration::from_secs(30);
+const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+const PROBE_COUNT: u32 = 4;
 
 type IoPoll<T> = Poll<io::Result<T>>;
 
+/// Makes an idle connection fail once its host has been dead for 30 s. The host's kernel responds to the probes, so a
+/// process that is only busy or frozen keeps its connection.
+pub fn enable_keepalive(stream: &TcpStream) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new().with_time(HOST_SILENCE_MAX - PROBE_INTERVAL * PROBE_COUNT);
+    SockRef::from(stream).set_tcp_keepalive(&keepalive.with_interval(PROBE_INTERVAL).with_retries(PROBE_COUNT))
+}
+
 fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
+    // No probes are sent while data is unacknowledged.
     #[cfg(target_os = "linux")]
-    socket2::SockRef::from(stream).set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))?;
-    Ok(())
+    SockRef::from(stream).set_tcp_user_timeout(Some(HOST_SILENCE_MAX))?;
+    enable_keepalive(stream)
 }
 
 /// A bidirectional async byte stream.

@@ -8,10 +8,9 @@ use std::time::Duration;
 
 use leasehold_consensus::runtime;
 use leasehold_platform::descriptors::Supply;
-use leasehold_platform::net::{Socket, TlsPort};
+use leasehold_platform::net::{Socket, TlsPort, enable_keepalive};
 use leasehold_platform::tls::Protocol;
 use leasehold_redis_semantics::ERROR_CODE;
-use socket2::{SockRef, TcpKeepalive};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -51,12 +50,6 @@ const MAX_CLIENTS_ERROR: &str = "ERR max number of clients reached";
 const NO_LEADER_MESSAGE: &str = "this node has no leader: connect to another node";
 /// How long a rejected client has to complete the TLS handshake and read the reply.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// Idle time before the kernel sends TCP keepalive probes. The node never closes idle connections, because lock
-/// libraries keep them pooled for hours without pinging.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
-const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// The kernel closes a connection after this many unacknowledged probes.
-const KEEPALIVE_PROBES: u32 = 4;
 /// Node-wide limit on commands that run concurrently with an earlier command of their connection. At the limit, each
 /// connection runs one command at a time. This keeps pipelines from filling the leader's queue, which all other
 /// commands share.
@@ -323,9 +316,8 @@ fn configure_socket(stream: &TcpStream, peer: SocketAddr) {
     if let Err(error) = stream.set_nodelay(true) {
         warn!(%error, %peer, "cannot set TCP_NODELAY");
     }
-    let keepalive =
-        TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL).with_retries(KEEPALIVE_PROBES);
-    if let Err(error) = SockRef::from(stream).set_tcp_keepalive(&keepalive) {
+    // The node never closes the idle connection of a live host, because lock libraries pool theirs for hours.
+    if let Err(error) = enable_keepalive(stream) {
         warn!(%error, %peer, "cannot set TCP keepalive");
     }
 }
