@@ -26,7 +26,8 @@ use leasehold_state_machine::Operation;
 use crate::auth::ClientContext;
 use crate::calls::Calls;
 use crate::calls::context::CallTiming;
-use crate::error::CallResult;
+use crate::calls::locks::WaitRoom;
+use crate::error::{CallError, CallResult};
 
 /// Unread bytes that a connection may have even when the node has reached `unread_bytes_max`, so that slow readers do
 /// not penalize other clients.
@@ -117,6 +118,13 @@ impl<A: Adapter> Multiplexer<A> {
 
     pub(crate) fn wait_count(&self) -> usize {
         self.wait_count
+    }
+
+    /// Applies `stream_waits_max`, multiplied by `factor`. A call without room does not count as a wait.
+    pub(crate) fn room_to_wait(&self, factor: usize) -> WaitRoom {
+        let max = self.calls.context.options().stream_waits_max;
+        let is_full = self.wait_count >= max.saturating_mul(factor);
+        WaitRoom::of(&if is_full { Err(CallError::LimitReached { limit: "stream_waits_max", max }) } else { Ok(()) })
     }
 
     /// Returns whether the adapter has received the result of every request.

@@ -32,7 +32,7 @@ pub(crate) const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The connection on which a request arrived. Cheap to clone.
 #[derive(Debug, Clone)]
 pub(crate) struct ConnectionInfo {
-    address: Option<SocketAddr>,
+    address: SocketAddr,
     pub(super) tls_status: TlsStatus,
     pub(super) slot: Arc<ConnectionSlot>,
     pub(super) open_calls: OpenCallCounter,
@@ -50,7 +50,7 @@ struct CallSemaphores {
 pub(crate) type CallPermit = Option<OwnedSemaphorePermit>;
 
 impl ConnectionInfo {
-    pub(crate) fn new(address: Option<SocketAddr>, tls_status: TlsStatus, slot: Arc<ConnectionSlot>) -> Self {
+    pub(crate) fn new(address: SocketAddr, tls_status: TlsStatus, slot: Arc<ConnectionSlot>) -> Self {
         let semaphore = |max| Arc::new(Semaphore::new(max));
         let [waits, streams, status_waits] = [WAITS_MAX, STREAMS_MAX, STATUS_WAITS_MAX].map(semaphore);
         let semaphores = Arc::new(CallSemaphores { waits, streams, status_waits });
@@ -70,7 +70,7 @@ impl ConnectionInfo {
 }
 
 pub(crate) fn remote_address<T>(request: &Request<T>) -> Option<SocketAddr> {
-    request.extensions().get::<ConnectionInfo>()?.address
+    Some(request.extensions().get::<ConnectionInfo>()?.address)
 }
 
 pub(crate) fn connection_slot<T>(request: &Request<T>) -> Option<Arc<ConnectionSlot>> {

@@ -1,6 +1,7 @@
 //! Ends gRPC calls that have not begun their response in time, such as those whose request never arrives whole.
 //!
-//! tonic's own timeout would apply to every call, but `Lock` waits for as long as its client does.
+//! Every call ends at the client's `grpc-timeout`. Only `Lock` has no other limit: it waits for as long as its client
+//! does.
 
 use std::time::Duration;
 
@@ -13,18 +14,23 @@ use futures_util::StreamExt;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
+use crate::calls::context::{TIMEOUT_HEADER, parse_timeout};
+
 const LOCK_PATH: &str = "/leasehold.v1.MutexService/Lock";
 
 pub(crate) fn with_timeout(routes: Router, duration_max: Duration) -> Router {
     routes.layer(from_fn_with_state(duration_max, limit_call))
 }
 
-async fn limit_call(State(duration_max): State<Duration>, request: Request, next: Next) -> Response {
+async fn limit_call(State(duration_max): State<Duration>, mut request: Request, next: Next) -> Response {
+    let client_timeout = request.headers().get(TIMEOUT_HEADER).and_then(|value| parse_timeout(value.to_str().ok()?));
+    let mut duration = client_timeout.unwrap_or(Duration::MAX);
     if request.uri().path() == LOCK_PATH {
         // Only the request is limited. A truncated message fails to parse.
-        let limit_body = |body: Body| Body::from_stream(body.into_data_stream().take_until(sleep(duration_max)));
-        return next.run(request.map(limit_body)).await;
+        request = request.map(|body| Body::from_stream(body.into_data_stream().take_until(sleep(duration_max))));
+    } else {
+        duration = duration.min(duration_max);
     }
-    let response = timeout(duration_max, next.run(request)).await;
+    let response = timeout(duration, next.run(request)).await;
     response.unwrap_or_else(|_| Status::cancelled("Timeout expired").into_http())
 }

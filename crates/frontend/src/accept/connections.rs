@@ -3,17 +3,15 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use futures_util::stream::{Stream, unfold};
 use leasehold_platform::descriptors::Supply;
 use leasehold_platform::net::{self, Listener, TlsStatus};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
-use tonic::transport::server::Connected;
 
 use super::call_limits::ConnectionInfo;
 use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
@@ -67,7 +65,7 @@ pub(crate) struct Connection {
     idle_max: Duration,
     silence: SilenceTimer,
     /// Set only on a gRPC port.
-    grpc: OnceLock<ConnectionInfo>,
+    grpc: Option<ConnectionInfo>,
     /// Whether any read from the client has completed.
     has_received_data: bool,
     streaming: StreamingFlag,
@@ -113,7 +111,7 @@ impl Acceptor {
                         stream,
                         idle_max,
                         silence: SilenceTimer::new(idle_max),
-                        grpc: OnceLock::new(),
+                        grpc: None,
                         has_received_data: false,
                         streaming: StreamingFlag::default(),
                         abort: Box::pin(slot.close_token.clone().cancelled_owned()),
@@ -134,20 +132,17 @@ impl Acceptor {
             }
         }
     }
-
-    /// Converts the acceptor into a stream of incoming connections for tonic.
-    pub(crate) fn into_stream(self) -> impl Stream<Item = io::Result<Connection>> {
-        unfold(self, |mut acceptor| async move {
-            let (connection, _) = acceptor.accept().await;
-            Some((Ok(connection), acceptor))
-        })
-    }
 }
 
 impl Connection {
     pub(crate) fn peer(&self, address: SocketAddr) -> Peer {
         let (tls_status, streaming, slot) = (self.stream.tls_status(), self.streaming.clone(), Arc::clone(&self.slot));
         Peer { address, tls_status, streaming, slot, open_calls: OpenCallCounter::default() }
+    }
+
+    /// Marks this as a gRPC connection. Each of its requests must get a clone of the result.
+    pub(crate) fn start_grpc(&mut self, address: SocketAddr) -> ConnectionInfo {
+        self.grpc.insert(ConnectionInfo::new(address, self.stream.tls_status(), Arc::clone(&self.slot))).clone()
     }
 
     /// Returns the tracker in which the HTTP server records this connection's requests.
@@ -197,9 +192,12 @@ impl Connection {
     }
 
     fn poll_silence(&mut self, cx: &mut Context<'_>) -> Poll<io::Error> {
-        let limit = || match self.grpc.get() {
-            Some(grpc) if grpc.has_long_lived_calls() => Some(CALL_SILENCE_MAX),
-            _ => (!self.streaming.is_active()).then_some(self.idle_max),
+        let limit = || {
+            if self.streaming.is_active() || self.grpc.as_ref().is_some_and(ConnectionInfo::has_long_lived_calls) {
+                self.header_deadline.is_http2().then_some(CALL_SILENCE_MAX)
+            } else {
+                Some(self.idle_max)
+            }
         };
         self.silence.poll_expired(cx, limit).map(|()| io::ErrorKind::TimedOut.into())
     }
@@ -268,15 +266,5 @@ impl AsyncWrite for Connection {
 
     fn is_write_vectored(&self) -> bool {
         self.stream.is_write_vectored()
-    }
-}
-
-impl Connected for Connection {
-    type ConnectInfo = ConnectionInfo;
-
-    /// Called by tonic once per connection. Each request gets a clone of the result.
-    fn connect_info(&self) -> ConnectionInfo {
-        let (address, tls_status) = (self.stream.connect_info().remote_addr(), self.stream.tls_status());
-        self.grpc.get_or_init(|| ConnectionInfo::new(address, tls_status, Arc::clone(&self.slot))).clone()
     }
 }

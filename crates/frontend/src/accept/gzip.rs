@@ -6,11 +6,9 @@
 use std::io::Read as _;
 use std::sync::Arc;
 
-use axum::Router;
 use axum::body::Body;
 use axum::extract::Request;
 use axum::http::HeaderValue;
-use axum::middleware::map_request;
 use axum::response::Response;
 use bytes::{BufMut as _, Bytes, BytesMut};
 use flate2::bufread::MultiGzDecoder;
@@ -21,22 +19,20 @@ use super::call_limits::{ConnectionInfo, REQUEST_BYTES_MAX};
 use super::read_throttle::UNTHROTTLED_BYTES;
 use super::slots::ConnectionSlot;
 use crate::auth::QuotaClass;
+use crate::error::CallError;
+use crate::error::status::to_status;
 
 const ENCODING_HEADER: &str = "grpc-encoding";
 /// Each message starts with a flag, which is 1 if it is compressed, and its length as a big-endian `u32`.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
-/// Must be applied before `with_throttling`, which determines the quota class of the connection.
-pub(crate) fn with_decompression(routes: Router) -> Router {
-    routes.layer(map_request(decompress_request))
-}
-
-async fn decompress_request(mut request: Request) -> Result<Request, Response> {
+/// Fails with the response to a request whose compression is not supported.
+pub(super) fn decompress_request(mut request: Request) -> Result<Request, Box<Response>> {
     match request.headers_mut().remove(ENCODING_HEADER) {
         None => Ok(request),
         Some(encoding) if encoding == "identity" => Ok(request),
         Some(encoding) if encoding == "gzip" => {
-            let connection = request.extensions().get::<ConnectionInfo>().expect("tonic attaches the connection");
+            let connection = request.extensions().get::<ConnectionInfo>().expect("the server attaches the connection");
             let slot = Arc::clone(&connection.slot);
             Ok(request.map(|body| Body::from_stream(decompress_messages(body, slot))))
         }
@@ -45,7 +41,7 @@ async fn decompress_request(mut request: Request) -> Result<Request, Response> {
                 Status::unimplemented(format!("the compression {encoding:?} is not supported: use gzip or none"));
             let mut response: Response = status.into_http();
             response.headers_mut().insert("grpc-accept-encoding", HeaderValue::from_static("gzip,identity"));
-            Err(response)
+            Err(Box::new(response))
         }
     }
 }
@@ -95,7 +91,6 @@ fn decompress(compressed: &[u8], quota_class: QuotaClass) -> Result<Bytes, Statu
     Ok(message.into())
 }
 
-/// Has the same code as tonic's error for an uncompressed request.
 fn too_large() -> Status {
-    Status::out_of_range(format!("the request is larger than {REQUEST_BYTES_MAX} bytes when uncompressed"))
+    to_status(&CallError::RequestTooLarge { max: REQUEST_BYTES_MAX })
 }

@@ -22,6 +22,8 @@ pub(crate) struct RequestTracker {
     response_count: AtomicU64,
     last_was_rejected: AtomicBool,
     is_stopping: AtomicBool,
+    is_http2: AtomicBool,
+    is_dismissed: AtomicBool,
 }
 
 pub(super) struct HeaderDeadline {
@@ -49,6 +51,20 @@ impl RequestTracker {
     pub(crate) fn set_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
+
+    /// Returns whether the client has sent the HTTP/2 preface.
+    pub(crate) fn is_http2(&self) -> bool {
+        self.is_http2.load(Ordering::Relaxed)
+    }
+
+    /// Records that the next response must be the last one of this HTTP/1 connection.
+    pub(crate) fn set_dismissed(&self) {
+        self.is_dismissed.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_dismissed(&self) -> bool {
+        self.is_dismissed.load(Ordering::Relaxed)
+    }
 }
 
 impl HeaderDeadline {
@@ -64,6 +80,7 @@ impl HeaderDeadline {
     pub(super) fn record_read(&mut self, bytes: &[u8]) {
         self.remaining_preface =
             self.remaining_preface.and_then(|rest| rest.strip_prefix(&bytes[..bytes.len().min(rest.len())]));
+        self.tracker.is_http2.store(self.is_http2(), Ordering::Relaxed);
         let is_between_requests =
             self.tracker.request_count.load(Ordering::Relaxed) == self.tracker.response_count.load(Ordering::Relaxed);
         if is_between_requests && !bytes.is_empty() {
@@ -95,7 +112,7 @@ impl HeaderDeadline {
         !self.is_http2() && self.timer.as_ref().is_some_and(is_current)
     }
 
-    fn is_http2(&self) -> bool {
+    pub(super) fn is_http2(&self) -> bool {
         self.remaining_preface.is_some_and(<[u8]>::is_empty)
     }
 }

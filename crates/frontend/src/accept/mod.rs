@@ -4,12 +4,13 @@
 pub(crate) mod call_limits;
 pub(crate) mod call_timeout;
 pub(crate) mod connections;
-pub(crate) mod gzip;
+mod gzip;
 pub(crate) mod header_deadline;
 mod read_end;
 pub(crate) mod read_throttle;
 pub(crate) mod rejections;
 mod releases;
+pub(crate) mod request_size;
 pub(crate) mod request_throttle;
 pub(crate) mod silence;
 pub(crate) mod slots;

@@ -49,7 +49,7 @@ struct ThrottleState {
     is_release: IsRelease,
 }
 
-/// The requests that pass also get the guarantee of [`releases`].
+/// The requests that pass also get the guarantee of [`releases`], and count against the memory limit.
 pub(crate) fn with_throttling(routes: Router, context: &Arc<CallContext>, is_release: IsRelease) -> Router {
     let state = ThrottleState { context: Arc::clone(context), is_release };
     routes.layer(from_fn_with_state(state, throttle_unauthenticated))
@@ -91,6 +91,8 @@ async fn throttle_unauthenticated(State(state): State<ThrottleState>, request: R
     let reservation = admit_requests(&context, slot, quota_class, 1);
     let slot = Arc::clone(slot);
     if slot.quota_class() != QuotaClass::Unauthenticated {
+        // Unauthenticated requests have their own limits, and must not use up the memory of the others.
+        let _in_flight = context.quotas().call_memory.count_call();
         return releases::run(&context, &slot, is_release, request, next).await;
     }
     let (other_calls, call) = (open_calls.0.fetch_add(1, Ordering::Relaxed), OpenCallGuard(open_calls.clone()));

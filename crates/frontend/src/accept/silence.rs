@@ -4,6 +4,9 @@
 //! its connection, its next call would fail, and many libraries do not retry: the unlock at the end of a long step would
 //! be lost. An idle connection costs little, so it gets the long `idle_timeout`. A connection with a wait, a watch or a
 //! `Connect` stream gets only [`CALL_SILENCE_MAX`], because the waits of a dead client delay those behind them.
+//!
+//! HTTP/1.1 has no pings, so a connection with such a request may be silent for any time. TCP keepalive detects the
+//! death of its host ([`leasehold_platform::net::enable_keepalive`]).
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,31 +1,30 @@
-//! Tracks whether a connection is sending a streaming response.
+//! Tracks whether an HTTP connection has a long-lived request.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Set while an HTTP/1.1 connection is sending a streaming response, or waits for a lock. The client sends nothing
-/// during that time, but must not be treated as idle. TCP detects a dead client when the server next writes.
+/// Set while an HTTP connection is sending a streaming response, or waits for a lock. Over HTTP/2, it can have several
+/// such requests. [`super::silence`] describes the effect.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct StreamingFlag(Arc<AtomicBool>);
+pub(crate) struct StreamingFlag(Arc<AtomicUsize>);
 
-/// Clears the [`StreamingFlag`] when dropped.
+/// Keeps the [`StreamingFlag`] set until it is dropped.
 #[derive(Debug)]
-pub(crate) struct StreamingGuard(Arc<AtomicBool>);
+pub(crate) struct StreamingGuard(Arc<AtomicUsize>);
 
 impl StreamingFlag {
-    /// Sets the flag until the returned guard is dropped.
     pub(crate) fn begin(&self) -> StreamingGuard {
-        self.0.store(true, Ordering::Relaxed);
+        self.0.fetch_add(1, Ordering::Relaxed);
         StreamingGuard(Arc::clone(&self.0))
     }
 
     pub(super) fn is_active(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.0.load(Ordering::Relaxed) > 0
     }
 }
 
 impl Drop for StreamingGuard {
     fn drop(&mut self) {
-        self.0.store(false, Ordering::Relaxed);
+        self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }

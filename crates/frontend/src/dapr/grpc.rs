@@ -13,7 +13,7 @@ use super::client::{APP_ID_HEADER, DaprClient, UNAUTHENTICATED_MESSAGE};
 use super::error::DaprError;
 use super::locks::DaprIdentity;
 use super::tracked_call::TrackedCall;
-use crate::accept::call_limits::{self, REQUEST_BYTES_MAX};
+use crate::accept::call_limits;
 use crate::auth::{self, TOKEN_HEADER, bearer_token};
 use crate::calls::context::CallTiming;
 use crate::calls::locks::UnlockOutcome;
@@ -26,7 +26,7 @@ pub(crate) struct DaprGrpcService {
 
 /// Builds the service for one listener. `listener_app_id` is the app id configured for that listener, if any.
 pub(crate) fn grpc_service(locks: Arc<DaprLocks>, listener_app_id: Option<Arc<str>>) -> DaprServer<DaprGrpcService> {
-    DaprServer::new(DaprGrpcService { locks, listener_app_id }).max_decoding_message_size(REQUEST_BYTES_MAX)
+    DaprServer::new(DaprGrpcService { locks, listener_app_id })
 }
 
 impl DaprGrpcService {

@@ -105,8 +105,12 @@ impl DaprLocks {
             ..Default::default()
         };
         let to_dapr_error = |error| DaprError::TryLockFailed(LockFailure::Call(error));
-        let (response, cancel_guard) =
-            self.lock_calls.acquire(message, time, client.identity).await.map_err(to_dapr_error)?.into_parts();
+        let (response, cancel_guard) = self
+            .lock_calls
+            .acquire(message, Default::default(), time, client.identity)
+            .await
+            .map_err(to_dapr_error)?
+            .into_parts();
         match response.result {
             Some(AcquireResult::Granted(_)) => Ok(TryLockOutcome { success: true, cancel_guard }),
             Some(AcquireResult::Busy(_)) => Ok(TryLockOutcome { success: false, cancel_guard }),

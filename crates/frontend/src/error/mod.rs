@@ -225,6 +225,30 @@ pub enum CallError {
         /// The value of the limit.
         max: usize,
     },
+    /// The waiting calls of this node have used up their part of its memory limit. The call had no effect.
+    #[error(
+        "the waiting calls on this node have used up their part of its memory-mib limit of {max_mib}: retry later or on \
+         another node, or raise tuning.memory-mib; nothing was done"
+    )]
+    NoMemoryToWait {
+        /// The value of the limit.
+        max_mib: u64,
+    },
+    /// The calls in flight have used up their part of this node's memory limit. The call had no effect.
+    #[error(
+        "the calls in flight on this node have used up their part of its memory-mib limit of {max_mib}: retry; nothing \
+         was done"
+    )]
+    TooManyCalls {
+        /// The value of the limit.
+        max_mib: u64,
+    },
+    /// A gRPC message is too large to be decoded. It had no effect.
+    #[error("the request is larger than the limit of {max} bytes, uncompressed: send less data in one request")]
+    RequestTooLarge {
+        /// The value of the limit.
+        max: usize,
+    },
     /// A new acquire exceeds its principal's rate limit on this node. The call had no effect.
     #[error(
         "'{principal}' has reached its rate limit of {per_second} new acquires per second: retry later, or raise the \
@@ -357,6 +381,7 @@ impl CallError {
             | Self::WatchLeaderLost
             | Self::WaitTooLong
             | Self::TooManyConflicts { .. }
+            | Self::TooManyCalls { .. }
             | Self::Init(InitError::Unavailable(_))
             | Self::Stopping => Some(DEFAULT_RETRY_DELAY),
             Self::RateLimited { retry_after, .. } => Some(DEFAULT_RETRY_DELAY.max(*retry_after)),
@@ -406,6 +431,8 @@ impl CallError {
             | Self::LimitReached { .. }
             | Self::NodeFull { .. }
             | Self::ConnectionFull { .. }
+            | Self::NoMemoryToWait { .. }
+            | Self::RequestTooLarge { .. }
             | Self::DuplicateOperation { .. }
             | Self::UnexpectedOutcome { .. } => None,
         }

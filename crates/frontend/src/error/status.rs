@@ -67,6 +67,9 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
         CallError::LimitReached { limit, .. }
         | CallError::NodeFull { limit, .. }
         | CallError::ConnectionFull { limit, .. } => (Code::ResourceExhausted, "LIMIT_REACHED", (*limit).into()),
+        CallError::NoMemoryToWait { .. } => (Code::ResourceExhausted, "LIMIT_REACHED", "memory-mib".into()),
+        CallError::TooManyCalls { .. } => (Code::Unavailable, "BUSY", no_field()),
+        CallError::RequestTooLarge { .. } => (Code::ResourceExhausted, "TOO_LARGE", "request_bytes_max".into()),
         // Clients retry `Unavailable` (HTTP 503) with backoff, but give up after `ResourceExhausted` (HTTP 429).
         CallError::RateLimited { .. } => (Code::Unavailable, RATE_LIMITED, no_field()),
         CallError::DuplicateOperation { .. } => (Code::InvalidArgument, "DUPLICATE_OPERATION", "id".into()),

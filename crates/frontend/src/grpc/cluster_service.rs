@@ -10,6 +10,7 @@ use crate::accept::call_limits;
 use crate::calls::context::CallTiming;
 use crate::error::status;
 use crate::metrics::Api;
+use crate::quota::WaitNeed;
 
 #[tonic::async_trait]
 impl ClusterService for GrpcHandler {
@@ -19,6 +20,9 @@ impl ClusterService for GrpcHandler {
             return Ok(Response::new(self.calls.admin.public_status(request.into_inner().known_addresses)));
         }
         let permit = call_limits::try_acquire_status_wait_permit(&request).filter(|_| request.get_ref().wait_ms > 0);
+        let memory = &self.calls.context.quotas().call_memory;
+        let permit =
+            permit.and_then(|permit| Some((permit, memory.try_reserve_wait(Api::Grpc, WaitNeed::Optional).ok()?)));
         if permit.is_some() {
             let changed = self.calls.admin.wait_for_address_change(request.get_ref());
             let _stopped = self.stop.run_until_cancelled(changed).await;

@@ -7,25 +7,16 @@ use tonic::{Request, Response, Status};
 use super::GrpcHandler;
 use super::unary::{begin_call, finish_call, instrumented_handlers};
 use crate::accept::call_limits;
+use crate::calls::locks::WaitRoom;
 
 #[tonic::async_trait]
 impl HoldService for GrpcHandler {
     async fn hold(&self, request: Request<v1::HoldRequest>) -> Result<Response<v1::HoldResponse>, Status> {
         let may_wait = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
         let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
-        let (call, time, client, mut message) =
+        let (call, time, client, message) =
             begin_call(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
-        // Held until the call completes or is canceled.
-        let _permit = match permit {
-            Ok(permit) => permit,
-            // A renewal is never rejected at a limit, but returns without waiting for a loss.
-            Err(_) if message.token != 0 => {
-                message.wait_ms = Some(0);
-                None
-            }
-            Err(error) => return finish_call(call, &client, Err(error)),
-        };
-        finish_call(call, &client, self.calls.locks.hold(message, time, client).await)
+        finish_call(call, &client, self.calls.locks.hold(message, WaitRoom::of(&permit), time, client).await)
     }
 
     instrumented_handlers! {

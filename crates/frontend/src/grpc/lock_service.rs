@@ -11,7 +11,7 @@ use tonic::{Request, Response, Result, Streaming};
 use super::unary::{authenticate, begin_call, finish_call, instrumented_handlers};
 use super::{GrpcHandler, connect};
 use crate::accept::{call_limits, request_throttle};
-use crate::calls::locks::acquire_call_label;
+use crate::calls::locks::{WaitRoom, acquire_call_label};
 use crate::error::status;
 use crate::metrics::Api;
 
@@ -57,12 +57,7 @@ impl LockService for GrpcHandler {
         let permit =
             if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
         let (call, time, client, message) = begin_call(&self.calls, name, request);
-        // Held until the call completes or is canceled.
-        let _permit = match permit {
-            Ok(permit) => permit,
-            Err(error) => return finish_call(call, &client, Err(error)),
-        };
-        match self.calls.locks.acquire(message, time, client).await {
+        match self.calls.locks.acquire(message, WaitRoom::of(&permit), time, client).await {
             Ok(acquired) => {
                 call.finish_with_label(acquired.result_label());
                 Ok(Response::new(acquired.into_response()))

@@ -32,15 +32,21 @@ struct GrpcHandler {
     stop: CancellationToken,
 }
 
-/// Builds the gRPC services. Streams and long-polling status calls end when `stop` is canceled.
-pub(crate) fn routes(calls: Arc<Calls>, stop: CancellationToken) -> Routes {
+/// Adds the gRPC services. Streams and long-polling status calls end when `stop` is canceled.
+pub(crate) fn add_services(routes: Routes, calls: Arc<Calls>, stop: CancellationToken) -> Routes {
     let handler = Arc::new(GrpcHandler { calls, stop });
     let locks = LockServiceServer::from_arc(Arc::clone(&handler)).max_encoding_message_size(RESPONSE_BYTES_MAX);
-    Routes::new(locks.max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX))
-        .add_service(MutexServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(HoldServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(ClusterServiceServer::from_arc(Arc::clone(&handler)).max_decoding_message_size(REQUEST_BYTES_MAX))
-        .add_service(AccessServiceServer::from_arc(handler).max_decoding_message_size(REQUEST_BYTES_MAX))
+    routes
+        .add_service(locks.max_decoding_message_size(STREAM_MESSAGE_BYTES_MAX))
+        .add_service(MutexServiceServer::from_arc(Arc::clone(&handler)))
+        .add_service(HoldServiceServer::from_arc(Arc::clone(&handler)))
+        .add_service(ClusterServiceServer::from_arc(Arc::clone(&handler)))
+        .add_service(AccessServiceServer::from_arc(handler))
+}
+
+/// Returns the maximum size of a request message for a method of any service.
+pub(crate) fn message_bytes_max(path: &str) -> usize {
+    if path.starts_with("/leasehold.v1.LockService/") { STREAM_MESSAGE_BYTES_MAX } else { REQUEST_BYTES_MAX }
 }
 
 /// Returns whether the method is a release, which is executed even after its client has disconnected (M56).

@@ -8,7 +8,7 @@ use super::GrpcHandler;
 use super::unary::{begin_call, finish_call};
 use crate::accept::call_limits;
 use crate::calls::context::LockDeadlines;
-use crate::calls::locks::LockOptions;
+use crate::calls::locks::{LockOptions, WaitRoom};
 
 /// Set by a channel that retries a call under its retry policy.
 const PREVIOUS_ATTEMPTS_HEADER: &str = "grpc-previous-rpc-attempts";
@@ -24,8 +24,7 @@ impl MutexService for GrpcHandler {
         let (call, time, client, message) =
             begin_call(&self.calls, if may_wait { "lock_wait" } else { "try_lock" }, request);
         let options = LockOptions { arrived_at: time.started_at(), wait_end, deadline, is_retry };
-        let room_to_wait = permit.as_ref().map(drop).map_err(Clone::clone);
-        let locked = self.calls.locks.lock_mutex(message, options, room_to_wait, client).await;
+        let locked = self.calls.locks.lock_mutex(message, options, WaitRoom::of(&permit), client).await;
         finish_call(call, &client, locked)
     }
 

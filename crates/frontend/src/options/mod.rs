@@ -5,6 +5,7 @@ mod redis;
 
 use std::time::Duration;
 
+use leasehold_os::memory;
 use leasehold_platform::net::{Gate, TlsPolicy};
 use leasehold_platform::settings::Secret;
 use leasehold_state_machine::CALL_MS_MAX;
@@ -17,6 +18,9 @@ pub(crate) use self::redis::{DEFAULT_USER, PASSWORD_BYTES_MAX};
 pub use self::redis::{DelWithoutOwnerCheck, RedisOptions, RedisPassword, SetWithoutTtl};
 
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(10);
+/// Default memory limit, as a percentage of the machine's or container's memory. Checkpoints and snapshots need memory
+/// in addition to the state.
+const DEFAULT_MEMORY_PERCENT: u64 = 60;
 
 /// Limits and settings of a frontend. Every queue, wait and connection is bounded, either here or by a constant next to
 /// its code.
@@ -38,11 +42,11 @@ pub struct FrontendOptions {
     pub stream_unread_bytes_max: usize,
     /// Maximum unread bytes of large responses across all streams of this node.
     pub unread_bytes_max: usize,
-    /// Maximum number of queued acquires on one `Connect` stream. Further ones are rejected, but retries are allowed up
-    /// to twice the limit. The stream is still read, so renewals get through. A WebSocket allows twice as many long
-    /// polls.
+    /// Maximum number of queued acquires on one `Connect` stream. Further ones are rejected if their lock is busy, but
+    /// retries are allowed up to twice the limit. The stream is still read, so renewals get through. A WebSocket allows
+    /// twice as many long polls.
     pub stream_waits_max: usize,
-    /// Maximum number of queued acquires on this node. Further ones are rejected.
+    /// Maximum number of queued acquires on this node. Further ones are rejected if their lock is busy.
     pub waits_max: usize,
     /// Maximum number of watches on one `Connect` stream. Further ones are rejected.
     pub stream_watches_max: usize,
@@ -57,8 +61,8 @@ pub struct FrontendOptions {
     pub watch_events_per_second: usize,
     /// A watch that has had no events for this long receives a progress message.
     pub progress_interval: Duration,
-    /// Memory limit of this process, in bytes. Above it, new locks and waits are rejected. Defaults to a share of the
-    /// machine's or container's memory.
+    /// Memory limit of this process, in bytes. Above it, new locks and waits are rejected. Calls in flight may use half
+    /// of it. Defaults to a share of the machine's or container's memory.
     pub memory_max: Option<u64>,
     /// Maximum number of open connections per port. At the limit, a new connection evicts one that is unauthenticated
     /// or exceeds its principal's share. If there is none, the new connection is closed.
@@ -144,6 +148,12 @@ pub struct FrontendOptionsError {
 }
 
 impl FrontendOptions {
+    /// Returns `memory_max` or its default.
+    pub(crate) fn memory_limit_bytes(&self) -> u64 {
+        let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_MEMORY_PERCENT);
+        self.memory_max.unwrap_or_else(default)
+    }
+
     /// Returns an error for the first invalid option.
     pub fn validate(&self) -> Result<(), FrontendOptionsError> {
         let reject = |field, problem: String| Err(FrontendOptionsError { field, problem });

@@ -1,25 +1,34 @@
-//! The gRPC server, with limits that tonic does not set by default.
+//! Serves a gRPC listener. It uses hyper directly, because tonic's server cannot send GOAWAY on a chosen connection.
 
+use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold_consensus::Readiness;
-use leasehold_proto::{DAPR_FILE_DESCRIPTOR_SET, FILE_DESCRIPTOR_SET};
+use axum::Router;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::middleware::map_request;
+use futures_util::StreamExt;
+use hyper::body::Incoming;
+use hyper::service::{Service, service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use leasehold_proto::DAPR_FILE_DESCRIPTOR_SET;
 use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tonic::transport::Server;
-use tonic::transport::server::Router;
-use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::HealthServer;
-use tonic_health::server::{HealthReporter, HealthService};
 
 use super::grpc_health::HealthHandler;
+use super::listener::{self, CloseSignals};
 use super::{FrontendError, overflow};
+use crate::accept::connections::{Acceptor, Connection};
 use crate::accept::silence::PING_INTERVAL;
-use crate::accept::{call_limits, call_timeout, gzip, request_throttle};
-use crate::calls::Calls;
+use crate::accept::{call_limits, call_timeout, request_size, request_throttle};
 use crate::calls::context::{CallContext, NodeHealth};
 use crate::grpc;
+use crate::http::v1::connect::ShutdownHandle;
 
 /// HTTP/2 flow-control window of one call.
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -34,91 +43,75 @@ const HEADER_BYTES_MAX: u32 = 16 * 1024;
 /// How long after `call_max` a call without a response is aborted.
 const CALL_TIMEOUT_MARGIN: Duration = Duration::from_secs(5);
 
-const MUTEX_SERVICE: &str = "leasehold.v1.MutexService";
-/// The services that have a health status. "" is the node as a whole.
-const HEALTH_SERVICES: [&str; 7] = [
-    "",
-    MUTEX_SERVICE,
-    "leasehold.v1.LockService",
-    "leasehold.v1.HoldService",
-    "leasehold.v1.ClusterService",
-    "leasehold.v1.AccessService",
-    "dapr.proto.runtime.v1.Dapr",
-];
-
-/// Returns the services of the client port, except for the Dapr service, which the caller adds.
-pub(super) fn client_port_routes(
-    calls: Arc<Calls>,
-    health: &HealthReporter,
-    stop: CancellationToken,
+/// Returns the health and reflection services, whose streams end when `stop` is canceled. Reflection describes the
+/// services of every gRPC port, and those in `descriptor_sets`.
+pub(super) fn standard_routes(
+    descriptor_sets: &[&'static [u8]],
+    health: &NodeHealth,
+    stop: &CancellationToken,
 ) -> Result<Routes, FrontendError> {
-    let reflection = || reflection_builder().register_encoded_file_descriptor_set(FILE_DESCRIPTOR_SET);
-    Ok(grpc::routes(calls, stop)
-        .add_service(health_service(health))
-        .add_service(reflection().build_v1()?)
-        .add_service(reflection().build_v1alpha()?))
+    // The last set has the message types of error details.
+    let common_sets =
+        [DAPR_FILE_DESCRIPTOR_SET, tonic_health::pb::FILE_DESCRIPTOR_SET, tonic_types::pb::FILE_DESCRIPTOR_SET];
+    let reflection = || {
+        let builder = tonic_reflection::server::Builder::configure();
+        let sets = common_sets.iter().chain(descriptor_sets).copied();
+        sets.fold(builder, |builder, set| builder.register_encoded_file_descriptor_set(set))
+    };
+    let reflection = Routes::new(reflection().build_v1()?).add_service(reflection().build_v1alpha()?);
+    // A reflection stream ends with its requests.
+    let stopped = stop.clone();
+    let end_at_stop = move |request: Request| {
+        let stopped = stopped.clone().cancelled_owned();
+        std::future::ready(request.map(|body| Body::from_stream(body.into_data_stream().take_until(stopped))))
+    };
+    let reflection = Routes::from(reflection.into_axum_router().layer(map_request(end_at_stop)));
+    Ok(reflection.add_service(HealthServer::new(HealthHandler { health: health.clone(), stop: stop.clone() })))
 }
 
-pub(super) fn build_server(routes: Routes, context: &Arc<CallContext>) -> Router {
-    let routes = gzip::with_decompression(routes.into_axum_router());
-    let routes = request_throttle::with_throttling(routes, context, grpc::is_release);
+/// Serves until the node stops, and then waits for in-flight calls to complete.
+pub(super) async fn serve(acceptor: Acceptor, routes: Routes, context: Arc<CallContext>, signals: CloseSignals) {
+    let routes = request_size::with_size_limit(routes.into_axum_router(), grpc::message_bytes_max);
+    let routes = request_throttle::with_throttling(routes, &context, grpc::is_release);
     let routes = call_timeout::with_timeout(routes, context.options().call_max + CALL_TIMEOUT_MARGIN);
-    let routes = overflow::with_grpc_rejections(routes);
-    Server::builder()
+    let routes: Router = overflow::with_grpc_rejections(routes).with_state(());
+    listener::serve(acceptor, &signals.stop, |connection, address, shutdown| {
+        serve_connection(connection, address, routes.clone(), signals.clone(), shutdown)
+    })
+    .await;
+}
+
+async fn serve_connection(
+    mut connection: Connection,
+    address: SocketAddr,
+    routes: Router,
+    signals: CloseSignals,
+    _shutdown: ShutdownHandle,
+) {
+    let (info, tracker) = (connection.start_grpc(address), connection.request_tracker());
+    let routes = TowerToHyperService::new(routes);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(info.clone());
+        routes.call(request)
+    });
+    let mut builder = Builder::new(TokioExecutor::new()).http2_only();
+    builder
+        .http2()
+        .timer(TokioTimer::new())
         .max_concurrent_streams(call_limits::CALLS_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .http2_max_pending_accept_reset_streams(Some(PENDING_RESETS_MAX))
-        .http2_max_local_error_reset_streams(Some(LOCAL_RESETS_MAX))
-        .http2_max_header_list_size(HEADER_BYTES_MAX)
-        .http2_keepalive_interval(Some(PING_INTERVAL))
-        .http2_keepalive_timeout(Some(context.options().idle_timeout))
-        .add_routes(routes.into())
-}
-
-pub(super) fn health_service(health: &HealthReporter) -> HealthServer<HealthHandler> {
-    HealthServer::new(HealthHandler(HealthService::from_health_reporter(health.clone())))
-}
-
-/// Returns a reflection builder with the services that are common to all gRPC ports.
-pub(super) fn reflection_builder() -> tonic_reflection::server::Builder<'static> {
-    tonic_reflection::server::Builder::configure()
-        .register_encoded_file_descriptor_set(DAPR_FILE_DESCRIPTOR_SET)
-        .register_encoded_file_descriptor_set(tonic_health::pb::FILE_DESCRIPTOR_SET)
-        // The message types used in error details.
-        .register_encoded_file_descriptor_set(tonic_types::pb::FILE_DESCRIPTOR_SET)
-}
-
-/// Forwards the node's readiness to the gRPC health service until the node stops.
-pub(super) async fn report_health(reporter: HealthReporter, mut health: NodeHealth) {
-    loop {
-        let readiness = health.readiness();
-        for service in HEALTH_SERVICES {
-            reporter.set_service_status(service, serving_status(service, &readiness)).await;
-        }
-        if !health.changed().await {
-            return;
-        }
+        .max_pending_accept_reset_streams(PENDING_RESETS_MAX)
+        .max_local_error_reset_streams(LOCAL_RESETS_MAX)
+        .max_header_list_size(HEADER_BYTES_MAX)
+        .keep_alive_interval(PING_INTERVAL)
+        .keep_alive_timeout(connection.idle_timeout());
+    let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
+    // An error only means that the client's connection broke, so it is ignored.
+    tokio::select! {
+        biased;
+        _ = serving.as_mut() => return,
+        () = signals.wait(&tracker) => serving.as_mut().graceful_shutdown(),
     }
-}
-
-fn serving_status(service: &str, readiness: &Readiness) -> ServingStatus {
-    match readiness {
-        Readiness::Ready => ServingStatus::Serving,
-        // A client's channel sends nothing to a node that is not serving, and holders must still be able to renew.
-        Readiness::NoNewGrants(_) if service == MUTEX_SERVICE => ServingStatus::Serving,
-        Readiness::NotReady(_) | Readiness::NoNewGrants(_) | Readiness::Unavailable(_) => ServingStatus::NotServing,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_mutex_service_is_serving_while_no_new_locks_are_granted() {
-        let readiness = Readiness::NoNewGrants("node 2 belongs to another cluster".into());
-        let is_serving = |service: &&str| serving_status(service, &readiness) == ServingStatus::Serving;
-        assert_eq!(HEALTH_SERVICES.into_iter().filter(is_serving).collect::<Vec<_>>(), [MUTEX_SERVICE]);
-    }
+    let _result = serving.await;
 }

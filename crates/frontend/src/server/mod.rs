@@ -1,7 +1,8 @@
 //! The server: binds the APIs to their listeners, connects the node's events to waits and watches, and shuts down.
 //!
 //! One listener can carry several APIs, so the gRPC and HTTP servers (`grpc`, `http`) and their middleware (`origin`,
-//! `plaintext`) are here. `dapr` serves the listeners that carry only the Dapr API.
+//! `plaintext`) are here, with what they share (`listener`, `outage`). `dapr` serves the listeners that carry only the
+//! Dapr API.
 
 mod contact;
 mod dapr;
@@ -9,24 +10,28 @@ mod dapr_listeners;
 mod grpc;
 mod grpc_health;
 mod http;
+mod listener;
 mod origin;
+mod outage;
 mod overflow;
 mod plaintext;
 
 use std::sync::Arc;
 
-use futures_util::future::{BoxFuture, FutureExt, TryFutureExt};
+use futures_util::future::BoxFuture;
 use leasehold_consensus::clock::Clock;
 use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, TlsPolicy};
 use leasehold_platform::simulation;
+use leasehold_proto::FILE_DESCRIPTOR_SET;
 use leasehold_state_machine::{Event, EventKind, StateMachine};
 use tokio_util::sync::CancellationToken;
-use tonic_health::server::HealthReporter;
 use tracing::{info, warn};
 
 use self::contact::{Contact, election_duration, monitor_lag, monitor_leader};
 pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
+use self::listener::CloseSignals;
+use self::outage::Outage;
 use crate::accept::connections::Acceptor;
 use crate::calls::context::{CallContext, HealthMonitor, PeerQueryHandler};
 use crate::calls::locks::{HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
@@ -63,7 +68,7 @@ pub struct Listeners {
     pub redis: Option<redis::RedisListeners>,
 }
 
-/// An error that prevents a frontend from starting, or stops it unexpectedly.
+/// An error that prevents a frontend from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum FrontendError {
     /// An invalid option.
@@ -75,9 +80,6 @@ pub enum FrontendError {
     /// The embedded protobuf descriptors cannot be decoded. This indicates a broken build.
     #[error("server reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The gRPC server failed.
-    #[error("the gRPC server stopped: {0}")]
-    Grpc(#[from] tonic::transport::Error),
 }
 
 type ServerFuture = BoxFuture<'static, Result<(), FrontendError>>;
@@ -192,7 +194,7 @@ impl Frontend {
     async fn serve(self, listeners: Listeners, node: Node, shutdown: CancellationToken) -> Result<(), FrontendError> {
         let Self { options, consumers, app_ids } = self;
         let EventConsumers { waits, hold_subscribers, event_bus } = consumers.clone();
-        // The guards also stop everything when one of the servers fails.
+        // The guards also stop everything when the start fails, or this future is dropped.
         let shutdown = shutdown.child_token();
         let _shutdown_guard = shutdown.clone().drop_guard();
         // Stops the servers. The Redis server cancels it once it has drained.
@@ -214,16 +216,16 @@ impl Frontend {
         let query_handlers: [Arc<dyn PeerQueryHandler>; _] =
             [calls.statistics.clone(), calls.admin.clone(), rejections.clone(), assignments.clone()];
         context.serve_peer_queries(&query_handlers);
-        let health_reporter = HealthReporter::new();
         let dapr_locks = crate::dapr::DaprLocks::new(Arc::clone(&context), Arc::clone(&calls.locks));
-        let grpc_routes = grpc::client_port_routes(Arc::clone(&calls), &health_reporter, stop.clone())?
+        let grpc_routes = grpc::standard_routes(&[FILE_DESCRIPTOR_SET], &health, &stop)?;
+        let grpc_routes = crate::grpc::add_services(grpc_routes, Arc::clone(&calls), stop.clone())
             .add_service(crate::dapr::grpc_service(Arc::clone(&dapr_locks), None));
 
         runtime::spawn(Arc::clone(&event_bus).run());
         runtime::spawn(metrics::run_upkeep(background.clone()));
-        runtime::spawn(grpc::report_health(health_reporter.clone(), health.clone()));
+        let signals = CloseSignals { stop: stop.clone(), outage: Outage::default() };
         let cluster_contact = Arc::<redis::ClusterConnectivity>::default();
-        let contact = monitor_contact(Arc::clone(&calls), Arc::clone(&cluster_contact));
+        let contact = monitor_contact(Arc::clone(&calls), Arc::clone(&cluster_contact), signals.outage.clone());
         runtime::spawn(stop.clone().run_until_cancelled_owned(contact));
         let http_router = crate::http::router(health.clone(), node.clone(), Arc::clone(&calls), &options);
         #[cfg(feature = "failpoints")]
@@ -239,11 +241,9 @@ impl Frontend {
         runtime::spawn(monitor.run(node, shutdown.clone(), redis_closed.clone()));
 
         let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&context), abort.clone());
-        let grpc_server = grpc::build_server(grpc_routes, &context);
-        let incoming = connections(Api::Grpc, listeners.grpc).into_stream();
-        let grpc = grpc_server.serve_with_incoming_shutdown(incoming, stop.clone().cancelled_owned());
-        let http = http::serve(connections(Api::Http, listeners.http), http_router, Arc::clone(&context), stop.clone());
-        let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, &health_reporter, connections, &stop)?;
+        let grpc = grpc::serve(connections(Api::Grpc, listeners.grpc), grpc_routes, context.clone(), signals.clone());
+        let http = http::serve(connections(Api::Http, listeners.http), http_router, context.clone(), signals.clone());
+        let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, connections, &signals)?;
 
         let redis = async {
             if let Some(listeners) = listeners.redis {
@@ -258,10 +258,9 @@ impl Frontend {
                 redis::serve(listeners, parts, cluster_contact, &shutdown, &stop, &abort).await;
             }
             redis_closed.cancel();
-            Ok(())
         };
 
-        let serve = async { tokio::try_join!(grpc.err_into::<FrontendError>(), http.map(Ok), dapr, redis).map(|_| ()) };
+        let serve = async { tokio::join!(grpc, http, dapr, redis) };
         let shutdown_timeout = async {
             stop.cancelled().await;
             info!("frontend stopping");
@@ -270,21 +269,20 @@ impl Frontend {
             event_bus.close();
             tokio::time::sleep(options.shutdown_timeout).await;
         };
-        let result = tokio::select! {
-            result = serve => result,
+        tokio::select! {
+            _ = serve => {}
             () = shutdown_timeout => {
                 warn!(after = ?options.shutdown_timeout, "shutdown timed out: aborting in-flight requests");
-                Ok(())
             }
-        };
+        }
         event_bus.close();
-        result
+        Ok(())
     }
 }
 
 /// Makes clients fail over from a node that no longer follows its cluster. Calls that can resume on another node end
 /// first. Those that would lose their queue position or their connection get `no_leader_timeout`.
-async fn monitor_contact(calls: Arc<Calls>, redis: Arc<redis::ClusterConnectivity>) {
+async fn monitor_contact(calls: Arc<Calls>, redis: Arc<redis::ClusterConnectivity>, outage: Outage) {
     let node = calls.context.node();
     let no_leader_timeout = calls.context.options().no_leader_timeout;
     let election = || election_duration(node.election_timeout()).min(no_leader_timeout);
@@ -304,7 +302,15 @@ async fn monitor_contact(calls: Arc<Calls>, redis: Arc<redis::ClusterConnectivit
         }
     };
     let fail_pings = |contact| calls.context.set_leaderless(contact != Contact::Restored);
+    let report_stuck = async {
+        let mut health = calls.context.health().clone();
+        while health.changed().await {
+            outage.set_stuck(health.is_lagging());
+        }
+    };
     tokio::join!(
+        report_stuck,
+        monitor_leader(node.watch_leader(), election, |contact| outage.set_leaderless(contact != Contact::Restored)),
         monitor_leader(node.watch_leader(), || node.election_timeout(), fail_pings),
         monitor_leader(node.watch_leader(), election, end_resumable),
         monitor_lag(calls.context.health().clone(), end_resumable),

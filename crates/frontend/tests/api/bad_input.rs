@@ -171,8 +171,19 @@ async fn oversized_request_is_rejected() {
     let mut message = acquire_request("a", None);
     message.metadata = "x".repeat(5 << 20);
     let status = server.lock_client().acquire(message).await.unwrap_err();
-    assert!(matches!(status.code(), Code::OutOfRange | Code::ResourceExhausted), "{status:?}");
+    assert_eq!(status.code(), Code::ResourceExhausted, "{status:?}");
     server.hold_lock("a").await;
+}
+
+/// The client neither completes its request nor resets it.
+#[tokio::test]
+async fn call_ends_at_its_grpc_timeout() {
+    let server = Server::start().await;
+    let mut client = crate::http2::FrameClient::connect(server.grpc_addr).await;
+    for path in ["/leasehold.v1.MutexService/Lock", "/leasehold.v1.LockService/Get"] {
+        client.post(path, &[("grpc-timeout", "1S")], None).await;
+        tokio::time::timeout(std::time::Duration::from_secs(2), client.wait_for_response()).await.expect(path);
+    }
 }
 
 /// Sends bytes and reads until the server closes the connection.

@@ -83,6 +83,9 @@ async fn waits_do_not_block_later_operations() {
     let rejected = stream.next_error(9).await;
     assert_eq!((rejected.code, rejected.field.as_str()), (Code::ResourceExhausted.into(), "stream_waits_max"));
     eventually("queued", || server.queue_length("a") == 8).await;
+    stream.send(vec![(30, OperationKind::Acquire(acquire_request("free", Some(30_000))))]).await;
+    let Body::Acquire(response) = stream.next_response(30).await else { panic!("a free lock is rejected") };
+    assert!(matches!(response.result, Some(v1::acquire_response::Result::Granted(_))), "{response:?}");
     // A waiting request can be retried even at the limit.
     let again = v1::AcquireRequest { attempt: 2, ..waiting };
     stream.send(vec![(10, OperationKind::Acquire(again))]).await;

@@ -13,6 +13,7 @@ use leasehold_state_machine::{ChangeAccess, Role};
 use prost::Message;
 use tonic::client::GrpcService as _;
 use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
 
 use crate::server::{Server, acquire_request, expect_granted, with_timeout};
 
@@ -99,9 +100,35 @@ async fn stream_can_mix_compressed_and_plain_messages() {
 async fn size_limit_applies_after_decompression() {
     let server = Server::start().await;
     // The handler rejects the long name, so it has received the first request.
-    for (bytes, expected) in [(1 << 20, Code::InvalidArgument), ((1 << 20) + 1, Code::OutOfRange)] {
+    for (bytes, expected) in [(1 << 20, Code::InvalidArgument), ((1 << 20) + 1, Code::ResourceExhausted)] {
         let (status, ..) = send(&server, RELEASE, &[GZIP], compressed(&release_of_size(bytes))).await;
         assert_eq!(status.code(), expected, "{bytes}: {status:?}");
+    }
+}
+
+#[tokio::test]
+async fn oversized_request_gets_a_final_code_and_the_limit_on_every_service() {
+    let server = Server::start().await;
+    let expanding = compressed(&release_of_size((1 << 20) + 1));
+    for (method, plain_max) in [
+        (RELEASE, 4_u32 << 20),
+        ("leasehold.v1.LockService/Connect", 4 << 20),
+        ("leasehold.v1.HoldService/Hold", 1 << 20),
+        ("leasehold.v1.MutexService/Lock", 1 << 20),
+        ("leasehold.v1.MutexService/Unlock", 1 << 20),
+        ("leasehold.v1.ClusterService/Status", 1 << 20),
+        ("leasehold.v1.AccessService/List", 1 << 20),
+        ("dapr.proto.runtime.v1.Dapr/TryLockAlpha1", 1 << 20),
+        ("grpc.health.v1.Health/Check", 1 << 20),
+    ] {
+        let prefix = [&[0][..], &(plain_max + 1).to_be_bytes()].concat();
+        for (headers, body, max) in [(&[][..], prefix, plain_max), (&[GZIP][..], expanding.clone(), 1 << 20)] {
+            let (status, ..) = send(&server, method, headers, body).await;
+            assert_eq!(status.code(), Code::ResourceExhausted, "{method}: {status:?}");
+            assert!(status.message().contains(&format!("limit of {max} bytes")), "{method}: {status:?}");
+            let info = status.get_details_error_info().unwrap();
+            assert_eq!((info.reason.as_str(), info.metadata["limit"].as_str()), ("TOO_LARGE", "request_bytes_max"));
+        }
     }
 }
 

@@ -2,14 +2,18 @@
 
 use std::time::Duration;
 
+use leasehold_consensus::RestoreOptions;
 use leasehold_frontend::FrontendOptions;
+use leasehold_proto::v1;
+use leasehold_proto::v1::mutex_service_client::MutexServiceClient;
 use tonic::Code;
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_check_response::ServingStatus as PbStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tonic_health::pb::{HealthCheckRequest, HealthCheckResponse};
+use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 
-use crate::server::{Server, eventually, http_get, round_trip, with_timeout};
+use crate::server::{Server, ServerConfig, code_and_reason, eventually, http_get, round_trip, with_timeout};
 
 fn health_request(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.into() }
@@ -101,10 +105,32 @@ async fn reflection_v1_and_v1alpha_list_services() {
 }
 
 #[tokio::test]
-async fn open_health_watch_does_not_block_shutdown() {
-    let mut server = Server::start().await;
+async fn open_health_and_reflection_streams_do_not_delay_shutdown() {
+    // Longer than `stop_frontend` waits.
+    let shutdown_timeout = Duration::from_secs(3_600);
+    let mut server = Server::start_with(FrontendOptions { shutdown_timeout, ..FrontendOptions::default() }).await;
     let mut health = HealthClient::new(server.channel());
-    let _open = health.watch(health_request("")).await.unwrap();
+    let mut watch = health.watch(health_request("")).await.unwrap().into_inner();
+    while !has_status(&with_timeout(watch.message()).await.unwrap().unwrap(), ServingStatus::Serving) {}
+    let _unknown = health.watch(health_request("nonsense")).await.unwrap();
+    let mut reflection = ServerReflectionClient::new(server.channel());
+    let _reflection = reflection.server_reflection_info(tokio_stream::pending()).await.unwrap();
     server.stop_frontend().await;
+    assert!(has_status(&watch.message().await.unwrap().unwrap(), ServingStatus::NotServing));
+    assert_eq!(code_and_reason(watch.message().await), (Code::Unavailable, "STOPPING".into()));
     eventually("port closed", || std::net::TcpStream::connect(server.grpc_addr).is_err()).await;
+}
+
+/// A channel with health checks would otherwise fail its calls without sending them.
+#[tokio::test]
+async fn mutex_service_is_serving_during_a_grace_period_and_reports_it() {
+    let restore = Some(RestoreOptions { backup: None, grace_period: Some(Duration::from_secs(3_600)) });
+    let server = ServerConfig { restore, ..ServerConfig::default() }.launch().await;
+    let mut health = HealthClient::new(server.channel());
+    let mut watch = health.watch(health_request("leasehold.v1.MutexService")).await.unwrap().into_inner();
+    while !has_status(&with_timeout(watch.message()).await.unwrap().unwrap(), ServingStatus::Serving) {}
+    assert!(has_status(health.check(health_request("")).await.unwrap().get_ref(), ServingStatus::NotServing));
+    let request = v1::MutexLockRequest { name: "a".into(), ..Default::default() };
+    let status = MutexServiceClient::new(server.channel()).lock(request).await.unwrap_err();
+    assert!(status.message().contains("was restored"), "{status:?}");
 }

@@ -4,9 +4,11 @@
 mod access;
 mod admission;
 mod bad_input;
+mod call_memory;
 mod connect;
 mod conversions;
 mod dapr;
+mod dead_hosts;
 mod disconnects;
 mod duplicate_requests;
 mod encryption;
@@ -19,6 +21,7 @@ mod health;
 mod history;
 mod holds;
 mod http;
+mod http2;
 mod isolation;
 mod levels;
 mod limits;
@@ -32,6 +35,7 @@ mod multiplexer;
 mod mutex;
 mod no_leader;
 mod operators;
+mod outages;
 mod permissions;
 #[path = "../redis/resp.rs"]
 #[allow(dead_code, reason = "another suite uses the rest")]
@@ -48,6 +52,7 @@ mod three_nodes;
 mod unary;
 #[path = "../../../consensus/tests/nodes/virtual_time.rs"]
 mod virtual_time;
+mod wait_limits;
 mod waits;
 mod watch;
 mod watch_stream;

@@ -5,14 +5,16 @@ use futures_util::stream::FuturesUnordered;
 use leasehold_consensus::runtime;
 use leasehold_proto::v1;
 use leasehold_proto::v1::answer::Answer;
+use leasehold_proto::v1::hold_service_client::HoldServiceClient;
 use leasehold_proto::v1::lock_service_client::LockServiceClient;
 use leasehold_proto::v1::operation::Operation as OperationKind;
 use tokio::task::JoinHandle;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
+use crate::http::client::hold_id;
 use crate::server::{
-    Server, acquire_request, code_and_reason, eventually, release_request, renew_request, with_timeout,
+    Server, acquire_request, code_and_reason, eventually, expect_granted, release_request, renew_request, with_timeout,
 };
 use crate::stream::ConnectStream;
 
@@ -40,7 +42,8 @@ fn watch_request() -> v1::WatchRequest {
 async fn holder_can_renew_and_release_at_connection_wait_limit() {
     let server = Server::start().await;
     let (grant, lease) = server.hold_lock("hot").await;
-    let mut locks = server.lock_client();
+    let channel = server.channel();
+    let mut locks = LockServiceClient::new(channel.clone());
     let mut waits = spawn_waiters(&locks, "hot", WAITS_MAX + EXCESS_WAITS);
     for _ in 0..EXCESS_WAITS {
         let rejected = with_timeout(waits.next()).await.unwrap().unwrap();
@@ -53,6 +56,15 @@ async fn holder_can_renew_and_release_at_connection_wait_limit() {
     let lease = v1::RenewLease { lease, ..Default::default() };
     let renewed = with_timeout(locks.renew(renew_request(vec![lease]))).await.unwrap().into_inner();
     assert!(renewed.leases[0].alive);
+    expect_granted(with_timeout(locks.acquire(acquire_request("free", Some(30_000)))).await.unwrap().into_inner());
+    let hold = |name| {
+        let locks = acquire_request(name, None).locks;
+        v1::HoldRequest { id: hold_id(name.len() as u64), locks, wait_ms: Some(5_000), ..Default::default() }
+    };
+    let mut holds = HoldServiceClient::new(channel);
+    let held = with_timeout(holds.hold(hold("also free"))).await.unwrap().into_inner();
+    assert!(matches!(held.state, Some(v1::hold_response::State::Held(_))), "{held:?}");
+    assert_eq!(code_and_reason(holds.hold(hold("hot")).await), (Code::ResourceExhausted, "LIMIT_REACHED".into()));
     // Watches share the same limit. The workarounds that the error suggests must work.
     assert_eq!(
         code_and_reason(with_timeout(locks.watch(watch_request())).await.map(drop)),

@@ -4,6 +4,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use leasehold_consensus::{Node, Readiness};
+use leasehold_state_machine::{LEVEL_SERVING_MIN, StateMachine};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -37,6 +38,7 @@ struct HealthReport {
     /// delays them for a limited time.
     rejection: Option<RejectionCause>,
     is_stuck: bool,
+    is_cluster_unavailable: bool,
     is_stopping: bool,
 }
 
@@ -60,6 +62,7 @@ pub(crate) struct HealthMonitor {
     sender: Arc<watch::Sender<HealthReport>>,
     /// Number of consecutive polls that found the node lagging.
     lagging_polls: u32,
+    is_cluster_unavailable: bool,
     is_stopping: bool,
 }
 
@@ -69,9 +72,15 @@ impl HealthMonitor {
             readiness: Readiness::NotReady("starting".into()),
             rejection: None,
             is_stuck: false,
+            is_cluster_unavailable: false,
             is_stopping: false,
         };
-        Self { sender: Arc::new(watch::Sender::new(report)), lagging_polls: 0, is_stopping: false }
+        Self {
+            sender: Arc::new(watch::Sender::new(report)),
+            lagging_polls: 0,
+            is_cluster_unavailable: false,
+            is_stopping: false,
+        }
     }
 
     pub(crate) fn health(&self) -> NodeHealth {
@@ -91,6 +100,7 @@ impl HealthMonitor {
                 () = tokio::time::sleep(POLL_INTERVAL) => {}
             }
             let has_leader = leader.borrow().is_some();
+            self.is_cluster_unavailable = has_leader && rejects_all_calls(&node.state());
             self.record_readiness(node.readiness(), has_leader);
         }
         // The handle keeps the data directory locked.
@@ -111,7 +121,8 @@ impl HealthMonitor {
             _ => reason.filter(|_| self.lagging_polls >= LAGGING_POLLS_THRESHOLD).map(RejectionCause::Lagging),
         };
         let is_stuck = self.lagging_polls >= STUCK_POLLS_THRESHOLD;
-        self.publish(HealthReport { readiness, rejection, is_stuck, is_stopping: self.is_stopping });
+        let Self { is_cluster_unavailable, is_stopping, .. } = *self;
+        self.publish(HealthReport { readiness, rejection, is_stuck, is_cluster_unavailable, is_stopping });
     }
 
     fn publish(&self, report: HealthReport) {
@@ -121,6 +132,10 @@ impl HealthMonitor {
             modified
         });
     }
+}
+
+fn rejects_all_calls(state: &StateMachine) -> bool {
+    state.cluster().is_some() && (state.grace_period_left_ms().is_some() || state.level() < LEVEL_SERVING_MIN)
 }
 
 impl NodeHealth {
@@ -138,6 +153,11 @@ impl NodeHealth {
     /// Returns whether the node has lagged for so long that its clients should move to another node.
     pub(crate) fn is_lagging(&self) -> bool {
         self.reports.borrow().is_stuck
+    }
+
+    /// Returns whether the replicated state makes every node reject calls, as during the grace period after a restore.
+    pub(crate) fn is_cluster_unavailable(&self) -> bool {
+        self.reports.borrow().is_cluster_unavailable
     }
 
     /// Returns an error if the node must not grant locks, because configured peers belong to another cluster that may

@@ -8,9 +8,10 @@ use leasehold_state_machine::Principal;
 use tokio::sync::Semaphore;
 
 use super::CallContext;
-use crate::auth::QuotaClass;
+use crate::auth::{ClientContext, QuotaClass};
+use crate::error::CallResult;
 use crate::options::FrontendOptions;
-use crate::quota::{FairShares, RateLimiter, Reservation};
+use crate::quota::{CallMemory, CountedBytes, FairShares, RateLimiter, Reservation, SharePermit, WaitNeed};
 
 /// Request rate limit for all unauthenticated clients combined.
 const UNAUTHENTICATED_REQUESTS_PER_SECOND: usize = 200;
@@ -27,10 +28,18 @@ const BACKGROUND_RELEASES_MAX: usize = 16_384;
 pub(crate) struct Quotas {
     pub(crate) background_releases: Arc<Semaphore>,
     pub(crate) stream_shares: FairShares,
-    pub(crate) wait_shares: FairShares,
+    wait_shares: FairShares,
+    pub(crate) call_memory: CallMemory,
     /// Approximate total size of the large responses that the clients of streams and WebSockets have not read yet.
     pub(crate) unread_response_bytes: AtomicUsize,
     unauthenticated_limiter: Arc<RateLimiter>,
+}
+
+/// What a call uses while it waits: a part of its principal's share of the waits, and of the memory.
+#[derive(Debug)]
+pub(crate) struct WaitPermit {
+    _share: SharePermit,
+    _memory: [CountedBytes; 2],
 }
 
 impl Quotas {
@@ -40,6 +49,7 @@ impl Quotas {
             background_releases: Arc::new(Semaphore::new(BACKGROUND_RELEASES_MAX)),
             stream_shares: FairShares::new("principal_streams_max", streams_max),
             wait_shares: FairShares::new("principal_waits_max", options.waits_max),
+            call_memory: CallMemory::new(options.memory_limit_bytes()),
             unread_response_bytes: AtomicUsize::new(0),
             unauthenticated_limiter: RateLimiter::new(UNAUTHENTICATED_BURST),
         }
@@ -51,6 +61,14 @@ impl CallContext {
     /// for authorization.
     pub(crate) fn quota_class(&self, principal: Option<Principal>) -> QuotaClass {
         QuotaClass::from_principal(principal, &self.node.state())
+    }
+
+    /// The caller must not hold the state.
+    pub(in crate::calls) fn try_reserve_wait(&self, client: &ClientContext, need: WaitNeed) -> CallResult<WaitPermit> {
+        Ok(WaitPermit {
+            _share: self.quotas.wait_shares.try_acquire(self.quota_class(client.principal))?,
+            _memory: self.quotas.call_memory.try_reserve_wait(client.api, need)?,
+        })
     }
 
     /// Reserves capacity for `requests` requests in the rate limiter for unauthenticated clients.

@@ -8,6 +8,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::options::FrontendOptions;
 
+pub(crate) const TIMEOUT_HEADER: &str = "grpc-timeout";
 /// Maximum duration of a long poll, so that proxies do not consider the connection dead.
 pub(in crate::calls) const POLL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 /// Maximum time by which a call ends before the client's deadline. The margin lets a response that explains the timeout
@@ -119,11 +120,11 @@ fn minus_margin(timeout: Duration) -> Duration {
 }
 
 fn client_timeout(metadata: &MetadataMap) -> Option<Duration> {
-    parse_timeout(metadata.get("grpc-timeout")?.to_str().ok()?)
+    parse_timeout(metadata.get(TIMEOUT_HEADER)?.to_str().ok()?)
 }
 
 /// Parses a `grpc-timeout` value: up to eight digits followed by a unit.
-fn parse_timeout(value: &str) -> Option<Duration> {
+pub(crate) fn parse_timeout(value: &str) -> Option<Duration> {
     let unit_index = value.len().checked_sub(1)?;
     let digits = value.get(..unit_index)?;
     if digits.is_empty() || digits.len() > 8 || !digits.bytes().all(|b| b.is_ascii_digit()) {

@@ -26,11 +26,12 @@ use tokio::time::timeout_at;
 use super::admission::{Admission, Request};
 use super::cancel::CancelGuard;
 use super::waits::WaitEnd;
-use super::{LockCalls, waits};
+use super::{LockCalls, WaitRoom, waits};
 use crate::auth::ClientContext;
 use crate::calls::context::CallTiming;
 use crate::calls::statistics::CountedCall;
 use crate::error::{CallError, CallResult};
+use crate::quota::WaitNeed;
 use crate::{convert, grant_log, validate};
 
 /// A response that has not been delivered yet. Dropping it releases the acquired locks.
@@ -83,6 +84,7 @@ pub(crate) struct ValidatedAcquire {
     /// See [`Admission`]. The guard stays disarmed until the acquire is admitted, because a cancel would let a rejected
     /// client write to the log.
     pub(crate) is_admitted: bool,
+    pub(crate) room: WaitRoom,
 }
 
 impl ValidatedAcquire {
@@ -136,7 +138,7 @@ impl LockCalls {
         failpoint!("acquire::submit::before", pass);
         let mut guard = self.cancel_queue.new_guard(request, acquire.attempt, generated);
         guard.set_armed(is_admitted && !survives_aborted_call(&acquire, &guard));
-        Ok(ValidatedAcquire { acquire, guard, counted, appears_held, is_admitted })
+        Ok(ValidatedAcquire { acquire, guard, counted, appears_held, is_admitted, room: WaitRoom::default() })
     }
 
     /// Acquires locks. Dropping the future or its result cancels the acquire, as described for
@@ -144,10 +146,11 @@ impl LockCalls {
     pub(crate) async fn acquire(
         &self,
         message: v1::AcquireRequest,
+        room: WaitRoom,
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<GuardedResponse> {
-        let validated = self.validate_acquire(message, &client)?;
+        let validated = ValidatedAcquire { room, ..self.validate_acquire(message, &client)? };
         self.submit_acquire(validated, time, client).await
     }
 
@@ -189,9 +192,10 @@ impl LockCalls {
         mut time: CallTiming,
         client: ClientContext,
     ) -> CallResult<GuardedResponse> {
-        let ValidatedAcquire { mut acquire, mut guard, counted, appears_held, is_admitted } = validated;
+        let ValidatedAcquire { mut acquire, mut guard, counted, appears_held, is_admitted, room } = validated;
         if !is_admitted {
-            let Some(admitted) = Box::pin(self.confirm_acquire(&mut acquire, &counted, time, &client)).await? else {
+            let confirmed = Box::pin(self.confirm_acquire(&mut acquire, &room, &counted, time, &client)).await?;
+            let Some(admitted) = confirmed else {
                 return self.response_for_wait_end(
                     WaitEnd::TimedOut,
                     &QueueKey::from_acquire(&acquire),
@@ -203,7 +207,7 @@ impl LockCalls {
             guard.set_armed(!survives_aborted_call(&acquire, &guard));
         }
         if let WaitMode::For { .. } = acquire.wait {
-            return Box::pin(self.acquire_with_wait(acquire, time, client, guard, counted)).await;
+            return Box::pin(self.acquire_with_wait(acquire, room, time, client, guard, counted)).await;
         }
         if appears_held && Box::pin(self.is_still_held(&acquire, time)).await {
             match Box::pin(self.precheck_try_lock(&acquire, time, &client)).await {
@@ -228,10 +232,15 @@ impl LockCalls {
     async fn confirm_acquire(
         &self,
         acquire: &mut Acquire,
+        room: &WaitRoom,
         counted: &CountedCall,
         time: CallTiming,
         client: &ClientContext,
     ) -> CallResult<Option<CallTiming>> {
+        if !room.is_available() {
+            let request = Request::Acquire(acquire);
+            return self.confirm_admission(request, counted, Duration::ZERO, time, client).await.map(Some);
+        }
         let wait = Duration::from_millis(if let WaitMode::For { wait_ms } = acquire.wait { wait_ms } else { 0 });
         let confirmed = self.confirm_admission(Request::Acquire(acquire), counted, wait, time, client).await;
         if let WaitMode::For { wait_ms } = &mut acquire.wait {
@@ -269,18 +278,21 @@ impl LockCalls {
     async fn acquire_with_wait(
         &self,
         acquire: Acquire,
+        room: WaitRoom,
         time: CallTiming,
         client: ClientContext,
         mut guard: CancelGuard,
         counted: CountedCall,
     ) -> CallResult<GuardedResponse> {
         // Register before submitting, because this node may apply the grant before the outcome arrives.
-        let share = self.context.quotas().wait_shares.try_acquire(self.context.quota_class(client.principal));
-        let registered =
-            share.and_then(|share| Ok((share, self.wait_registry.register(acquire.request, acquire.attempt)?)));
-        let (_share, mut wait) = match registered {
+        let registered = self
+            .try_reserve_wait(&room, &client, WaitNeed::Required)
+            .and_then(|permit| Ok((permit, self.wait_registry.register(acquire.request, acquire.attempt)?)));
+        let (_permit, mut wait) = match registered {
             Ok(registered) => registered,
-            Err(error) => return Err(unguarded_error(error, guard)),
+            Err(cause) => {
+                return Box::pin(self.acquire_without_wait(acquire, cause, time, client, guard, counted)).await;
+            }
         };
         let queue = QueueKey::from_acquire(&acquire);
         let outlives_call = survives_aborted_call(&acquire, &guard);
@@ -327,6 +339,30 @@ impl LockCalls {
             return Err(CallError::Stopping);
         }
         self.response_for_wait_end(end, &queue, guard, &client)
+    }
+
+    /// Serves an acquire that could not start its wait because of `cause`.
+    async fn acquire_without_wait(
+        &self,
+        mut acquire: Acquire,
+        cause: CallError,
+        time: CallTiming,
+        client: ClientContext,
+        mut guard: CancelGuard,
+        counted: CountedCall,
+    ) -> CallResult<GuardedResponse> {
+        if let Err(error) = self.fall_back_to_try(&mut acquire, &cause, time).await {
+            return Err(unguarded_error(error, guard));
+        }
+        let queue = QueueKey::from_acquire(&acquire);
+        match guard.submit(self.context.node(), client.sender(), Operation::Acquire(acquire), time.deadline()).await {
+            // Only a copy of this attempt, sent through another node, can have been queued.
+            Ok(Outcome::Held(_) | Outcome::Queued(_)) => Err(unguarded_error(cause, guard)),
+            Ok(Outcome::Ended(ended)) => {
+                self.response_for_wait_end(waits::wait_end_from_outcome(ended), &queue, guard, &client)
+            }
+            outcome => self.response_for_outcome(outcome, guard, &counted, &client),
+        }
     }
 
     /// Converts the outcome of an acquire into its response.

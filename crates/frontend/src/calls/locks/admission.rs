@@ -27,6 +27,7 @@ use crate::calls::context::{CallTiming, check_caught_up};
 use crate::calls::statistics::{CountedCall, principal_name};
 use crate::error::{CallError, CallResult};
 use crate::metrics::Api;
+use crate::quota::WaitNeed;
 use crate::validate::{WIDEST_LIMITS, check_acquire};
 
 /// The random delay before a throttled call is checked again is at most this long at first, and then doubles.
@@ -61,7 +62,8 @@ pub(super) struct Admission {
 }
 
 impl LockCalls {
-    /// Classifies, checks and counts an acquire or a hold. Fails only if the request is invalid under any limits.
+    /// Classifies, checks and counts an acquire or a hold. Fails only if the request is invalid under any limits, or
+    /// if too many calls are in flight.
     pub(super) fn admit(
         &self,
         state: &StateMachine,
@@ -70,6 +72,10 @@ impl LockCalls {
     ) -> CallResult<Admission> {
         let acquire = request.acquire().expect("`admit_end` handles releases");
         let class = request.classify(state);
+        if class == RequestClass::New {
+            // A read barrier would keep a burst of calls in flight. The error is retryable, so it needs no confirmation.
+            self.context.quotas().call_memory.check_new_acquire(client.api)?;
+        }
         // A follower reports that a request is queued before it applies the entry, and must not charge it again.
         let may_be_charged_twice = class == RequestClass::New
             && request.may_wait()
@@ -139,7 +145,7 @@ impl LockCalls {
         while let Err(CallError::RateLimited { retry_after, .. }) = checked
             && !time_until(wait_end).is_zero()
         {
-            let _share = self.context.quotas().wait_shares.try_acquire(self.context.quota_class(client.principal))?;
+            let _permit = self.context.try_reserve_wait(client, WaitNeed::Required)?;
             let delay = retry_after + random::rng().random_range(Duration::ZERO..jitter);
             tokio::time::sleep(delay.min(time_until(wait_end))).await;
             jitter = THROTTLE_JITTER_MAX.min(jitter * 2);

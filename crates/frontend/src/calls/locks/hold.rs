@@ -20,14 +20,15 @@ use leasehold_state_machine::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use super::LockCalls;
 use super::admission::{Admission, Request};
 use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
 use super::release::recordable_exit_status;
+use super::{LockCalls, WaitRoom};
 use crate::auth::ClientContext;
-use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, SubmitReply};
+use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, SubmitReply, WaitPermit};
 use crate::calls::statistics::CountedCall;
 use crate::error::{CallError, CallResult};
+use crate::quota::WaitNeed;
 use crate::{convert, grant_log, validate};
 
 /// Margin for clock drift, in thousandths of the TTL. Clients normally subtract it from every TTL themselves, but for
@@ -44,6 +45,7 @@ pub(crate) struct ValidatedHold {
     /// See [`Admission`].
     is_admitted: bool,
     counted: CountedCall,
+    pub(crate) room: WaitRoom,
 }
 
 /// The parts of a hold request that are needed to build its response.
@@ -91,10 +93,11 @@ impl LockCalls {
     pub(crate) async fn hold(
         &self,
         message: v1::HoldRequest,
+        room: WaitRoom,
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::HoldResponse> {
-        let validated = self.validate_hold(message, &client)?;
+        let validated = ValidatedHold { room, ..self.validate_hold(message, &client)? };
         Ok(v1::HoldResponse { state: Some(self.run_hold(validated, time, client).await?) })
     }
 
@@ -124,7 +127,7 @@ impl LockCalls {
             && state.precheck_try_lock(&hold.acquire, LogTime(0)).is_some();
         let LeaseRequest::Hold { ttl_ms } = hold.acquire.lease else { unreachable!("always a hold request") };
         let poll_timeout = wait.min(Duration::from_millis(ttl_ms / 3)).min(POLL_TIMEOUT_MAX);
-        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, appears_held, is_admitted, counted })
+        Ok(ValidatedHold { hold, ttl_ms, poll_timeout, appears_held, is_admitted, counted, room: WaitRoom::default() })
     }
 
     pub(crate) async fn run_hold(
@@ -134,10 +137,11 @@ impl LockCalls {
         client: ClientContext,
     ) -> CallResult<State> {
         // The rare paths are boxed, to keep the future of the common one small.
-        let wait_max = validated.poll_timeout;
+        let has_room = validated.room.is_available();
+        let wait_max = if has_room { validated.poll_timeout } else { Duration::ZERO };
         let time = match self.admit_hold(&mut validated, wait_max, time, &client).await {
             // Clients treat an error as the failure of a node, whereas `waiting` makes them repeat the request.
-            Err(CallError::RateLimited { .. }) if validated.hold.acquire.wait != Wait::Try => {
+            Err(CallError::RateLimited { .. }) if has_room && validated.hold.acquire.wait != Wait::Try => {
                 return Ok(State::Waiting(v1::HoldWaiting::default()));
             }
             admitted => admitted?,
@@ -205,16 +209,17 @@ impl LockCalls {
     async fn long_poll(&self, validated: ValidatedHold, time: CallTiming, client: ClientContext) -> CallResult<State> {
         let ValidatedHold { ref hold, ttl_ms, poll_timeout, .. } = validated;
         let (request, is_renewal) = (hold.acquire.request, hold.token.is_some());
+        let need = if is_renewal { WaitNeed::Optional } else { WaitNeed::Required };
+        let permit = self.try_reserve_wait(&validated.room, &client, need);
         // Subscribe before submitting, because this node may apply the grant before the outcome arrives.
         let waiting = if is_renewal {
             None
         } else {
-            Some((self.hold_subscribers.subscribe(SubscriptionKey::Request(request))?, hold.clone()))
+            match self.subscribe_to_grant(&permit, request) {
+                Ok(subscription) => Some((subscription, hold.clone())),
+                Err(cause) => return Box::pin(self.hold_without_wait(validated, cause, time, client)).await,
+            }
         };
-        let _share = waiting
-            .as_ref()
-            .map(|_| self.context.quotas().wait_shares.try_acquire(self.context.quota_class(client.principal)))
-            .transpose()?;
         let poll_deadline = time.started_at() + poll_timeout;
         let (operation, pending) = validated.into_command();
         let HoldContext { namespace, names, queue_ttl_ms, counted, .. } = &pending;
@@ -230,8 +235,8 @@ impl LockCalls {
                     return Ok(self.lost_state_with_note(outcome, namespace, names));
                 }
                 let held = held_state(&granted, names, granted.left_ms, &client);
-                // The renewal is committed. If the call cannot wait (`waits_max` or shutdown), respond immediately.
-                let Ok(subscription) = subscription else { return Ok(held) };
+                // The renewal is committed. If the call cannot wait (a limit or shutdown), respond immediately.
+                let (Ok(subscription), Ok(_)) = (subscription, &permit) else { return Ok(held) };
                 Ok(wait_for_loss(subscription, poll_deadline, held).await)
             }
             (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
@@ -265,6 +270,33 @@ impl LockCalls {
                 })
             }
             (submitted, _) => self.hold_state(&pending, submitted, &client),
+        }
+    }
+
+    /// Fails if the call has no permit, or if the node has no room for another wait.
+    pub(super) fn subscribe_to_grant(
+        &self,
+        permit: &CallResult<WaitPermit>,
+        request: RequestId,
+    ) -> CallResult<HoldSubscription> {
+        permit.as_ref().map_err(Clone::clone)?;
+        self.hold_subscribers.subscribe(SubscriptionKey::Request(request))
+    }
+
+    /// Serves an admitted request that could not start its wait because of `cause`.
+    pub(super) async fn hold_without_wait(
+        &self,
+        mut validated: ValidatedHold,
+        cause: CallError,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<State> {
+        self.fall_back_to_try(&mut validated.hold.acquire, &cause, time).await?;
+        let (operation, pending) = validated.into_command();
+        let submitted = self.submit_hold(operation, &pending, time, &client).await;
+        match self.hold_state(&pending, submitted, &client)? {
+            State::Refused(_) => Err(cause),
+            state => Ok(state),
         }
     }
 

@@ -19,9 +19,6 @@ use crate::error::{CallError, CallResult};
 
 /// Interval between memory checks. Up to 100,000 locks may be acquired between two checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Default limit, as a percentage of the machine's or container's memory. Checkpoints and snapshots need memory in
-/// addition to the state.
-const DEFAULT_LIMIT_PERCENT: u64 = 60;
 /// Minimum number of rows at which new locks are rejected. With fewer, the memory is used by something else,
 /// and rejecting locks would not help.
 const ROW_LIMIT_MIN: usize = 10_000;
@@ -67,11 +64,9 @@ impl RowLimit {
 }
 
 impl MemoryLimit {
-    /// Monitors memory usage until `stop` is canceled. `bytes_max` defaults to [`DEFAULT_LIMIT_PERCENT`] of the total
-    /// memory.
-    pub(crate) fn start(node: Node, bytes_max: Option<u64>, stop: CancellationToken) -> Arc<Self> {
-        let default = || memory::limit_bytes().map_or(u64::MAX, |total| total / 100 * DEFAULT_LIMIT_PERCENT);
-        let limit = Arc::new(Self::new(bytes_max.unwrap_or_else(default)));
+    /// Monitors memory usage until `stop` is canceled.
+    pub(crate) fn start(node: Node, bytes_max: u64, stop: CancellationToken) -> Arc<Self> {
+        let limit = Arc::new(Self::new(bytes_max));
         let shared = Arc::clone(&limit);
         runtime::spawn(async move {
             let mut row_limit = RowLimit::default();

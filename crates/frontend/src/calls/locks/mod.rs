@@ -4,6 +4,7 @@
 //!
 //! - `admission` classifies requests, and applies the policies that may reject or delay them.
 //! - `waits` tracks queued acquires, and describes what happens to them when the leader fails.
+//! - `wait_room` applies the limits on waiting calls.
 //! - `cancel` cleans up after an acquire whose call was aborted, and `abandon` after a `Lock` that may be repeated.
 //! - `renewal_batcher` batches many renewals into one command.
 //! - `by_owner` serves Redis and Dapr clients, which have no fencing tokens.
@@ -25,6 +26,7 @@ mod release;
 mod renewal_batcher;
 mod session;
 mod value;
+mod wait_room;
 mod waits;
 
 use std::sync::Arc;
@@ -46,6 +48,7 @@ use self::memory::MemoryLimit;
 pub(crate) use self::mutex::LockOptions;
 pub(crate) use self::release::PendingRelease;
 use self::renewal_batcher::RenewalBatcher;
+pub(crate) use self::wait_room::WaitRoom;
 pub(crate) use self::waits::{WaitEnd, WaitRegistry};
 use crate::calls::context::CallContext;
 use crate::calls::statistics::Statistics;
@@ -86,7 +89,7 @@ impl LockCalls {
         let renewal_batcher = RenewalBatcher::start(node.clone(), stop.clone());
         let request_ids = RequestIdGenerator::new(node.id(), random::rng().random());
         orphans::spawn_cleanup(node.clone(), request_ids.client_id(), abandon_queue.clone(), stop.clone());
-        let memory_limit = MemoryLimit::start(node.clone(), options.memory_max, stop.clone());
+        let memory_limit = MemoryLimit::start(node.clone(), options.memory_limit_bytes(), stop.clone());
         Arc::new(Self {
             context,
             statistics,

@@ -76,14 +76,7 @@ impl Adapter for StreamAdapter {
             return self.reject(id, &CallError::invalid("operation", "missing"));
         };
         let may_wait = matches!(&request, Request::Acquire(acquire) if acquire.wait_ms.is_some());
-        // Retries get twice the limit, because the wait that a retry supersedes is still counted if it arrived on this
-        // stream.
-        let is_later_attempt = matches!(&request, Request::Acquire(acquire) if acquire.attempt > 1);
         let options = multiplexer.calls.context.options();
-        let max = options.stream_waits_max;
-        if may_wait && multiplexer.wait_count() >= if is_later_attempt { 2 * max } else { max } {
-            return self.reject(id, &CallError::LimitReached { limit: "stream_waits_max", max });
-        }
         // An acquire that may wait ignores `timeout_ms` and is bounded by `wait_ms`.
         let timeout = (operation.timeout_ms != 0 && !may_wait).then(|| Duration::from_millis(operation.timeout_ms));
         let time = time.with_timeout(timeout, options);
@@ -181,7 +174,10 @@ impl StreamAdapter {
         time: CallTiming,
     ) {
         let may_wait = message.wait_ms.is_some();
-        let validated = match multiplexer.calls.locks.validate_acquire(message, &multiplexer.client) {
+        // Retries get twice the limit, because the wait that a retry supersedes is still counted if it arrived on this
+        // stream.
+        let limit_factor = if message.attempt > 1 { 2 } else { 1 };
+        let mut validated = match multiplexer.calls.locks.validate_acquire(message, &multiplexer.client) {
             Ok(validated) => validated,
             Err(error) => return self.fail_operation(id, timer, &multiplexer.client, &error),
         };
@@ -190,11 +186,15 @@ impl StreamAdapter {
                 SingleCommandOperation { id, timer, kind: CommandKind::Acquire(validated.guard, validated.counted) };
             return multiplexer.submit(command, Operation::Acquire(validated.acquire), time);
         }
+        if may_wait {
+            validated.room = multiplexer.room_to_wait(limit_factor);
+        }
+        let is_wait = may_wait && validated.room.is_available();
         let (calls, client) = (Arc::clone(&multiplexer.calls), multiplexer.client);
         let future = async move {
             finish_acquire(id, timer, &client, calls.locks.submit_acquire(validated, time, client).await)
         };
-        multiplexer.push_future(may_wait, Box::pin(future));
+        multiplexer.push_future(is_wait, Box::pin(future));
     }
 
     fn fail_operation(&mut self, id: u64, timer: CallTimer, client: &ClientContext, error: &CallError) {

@@ -112,7 +112,9 @@ impl HttpError {
 fn http_status_for(error: &CallError) -> StatusCode {
     match (status::code(error), error) {
         // These limits are per node, so another node may accept the request.
-        (_, CallError::LimitReached { .. } | CallError::ConnectionFull { .. }) => StatusCode::SERVICE_UNAVAILABLE,
+        (_, CallError::LimitReached { .. } | CallError::ConnectionFull { .. } | CallError::NoMemoryToWait { .. }) => {
+            StatusCode::SERVICE_UNAVAILABLE
+        }
         // Another node may already have applied the new format level.
         (Code::FailedPrecondition, _) if status::reason(error) == "LEVEL_TOO_LOW" => StatusCode::SERVICE_UNAVAILABLE,
         (Code::Aborted, CallError::TooManyConflicts { .. }) => StatusCode::SERVICE_UNAVAILABLE,

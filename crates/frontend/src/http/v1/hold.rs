@@ -12,6 +12,7 @@ use serde_json::Value;
 
 use super::fields::{JsonFields, describe_type};
 use super::{EndpointResult, LabeledResponse, RequestHandler};
+use crate::calls::locks::WaitRoom;
 use crate::error::CallError;
 
 /// The state of a hold, as returned to the client.
@@ -65,8 +66,9 @@ impl RequestHandler<'_> {
         let is_waiter = message.wait_ms.is_some_and(|wait_ms| wait_ms > 0) && message.token == 0;
         let acquire_permit =
             || self.limiter.try_acquire(self.calls.context.quota_class(self.client.identity.principal));
-        let _permit = is_waiter.then(acquire_permit).transpose()?;
-        let state = self.calls.locks.hold(message, self.timing, self.client.identity).await?.state;
+        let permit = is_waiter.then(acquire_permit).transpose();
+        let state =
+            self.calls.locks.hold(message, WaitRoom::of(&permit), self.timing, self.client.identity).await?.state;
         let state = state.unwrap_or_else(|| State::Lost(v1::HoldLost::default()));
         Ok(LabeledResponse { result_label: result_label(&state), ..LabeledResponse::ok(&HoldJson::from(&state)) })
     }

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::fields::JsonFields;
 use super::hold::take_exit_status;
 use super::{EndpointResult, LabeledResponse, RequestHandler};
-use crate::calls::locks::LockOptions;
+use crate::calls::locks::{LockOptions, WaitRoom};
 
 #[derive(Debug, Serialize)]
 struct LockedJson {
@@ -49,14 +49,14 @@ impl RequestHandler<'_> {
         fields.finish()?;
         let (client, arrived_at) = (self.client.identity, self.timing.started_at());
         let may_wait = !message.try_lock;
-        let permit = may_wait.then(|| self.limiter.try_acquire(self.calls.context.quota_class(client.principal)));
+        let acquire_permit = || self.limiter.try_acquire(self.calls.context.quota_class(client.principal));
+        let permit = may_wait.then(acquire_permit).transpose();
         let _streaming = may_wait.then(|| self.client.streaming_flag.begin());
-        let room_to_wait = if let Some(Err(full)) = &permit { Err(full.clone()) } else { Ok(()) };
         // Unlike a gRPC deadline, `wait_ms` limits only the wait: the client still reads a later response.
         let wait_end = wait_ms.map(|ms| arrived_at + Duration::from_millis(ms.min(u32::MAX.into())));
         let options = LockOptions { arrived_at, wait_end, deadline: None, is_retry: false };
         let v1::MutexLockResponse { handle, fencing_token, renew_after_ms, valid_for_ms, slot } =
-            self.calls.locks.lock_mutex(message, options, room_to_wait, client).await?;
+            self.calls.locks.lock_mutex(message, options, WaitRoom::of(&permit), client).await?;
         let fencing_token = fencing_token.to_string();
         Ok(LabeledResponse::ok(&LockedJson { handle, fencing_token, renew_after_ms, valid_for_ms, slot }))
     }

@@ -138,6 +138,9 @@ fn describe_call_error(error: &CallError) -> Option<(&'static str, String)> {
         | CallError::TooManyConflicts { .. }
         | CallError::UnexpectedOutcome { .. }
         // Only other APIs return these.
+        | CallError::NoMemoryToWait { .. }
+        | CallError::TooManyCalls { .. }
+        | CallError::RequestTooLarge { .. }
         | CallError::SessionMismatch { .. }
         | CallError::HoldMismatch
         | CallError::RevisionCompacted { .. }

@@ -160,6 +160,7 @@ async fn limits_reject_waiters_but_never_a_renewal() {
     socket.send((2..5).map(|n| (n, "hold", long_poll_body(n, "a")))).await;
     assert_eq!(socket.read_responses(1).await[&4]["status"], 503);
     assert_eq!(socket.call("hold", renewal).await["state"], "held");
+    assert_eq!(socket.call("hold", long_poll_body(5, "free")).await["state"], "held");
     socket.send((10..30).map(|n| (n, "hold", hold_body(n, &n.to_string())))).await;
     assert!(socket.read_responses(20).await.values().all(|response| response["body"]["state"] == "held"));
 }

@@ -21,11 +21,10 @@ use tokio::time::{Instant, timeout_at};
 use super::validity::Validity;
 use super::{busy, lost_error};
 use crate::auth::ClientContext;
-use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX};
-use crate::calls::locks::hold_subscribers::HoldSubscription;
-use crate::calls::locks::{HoldUpdate, LockCalls, SubscriptionKey};
+use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, WaitPermit};
+use crate::calls::locks::{HoldUpdate, LockCalls, WaitRoom};
 use crate::error::{CallError, CallResult};
-use crate::quota::SharePermit;
+use crate::quota::WaitNeed;
 use crate::validate::{MutexHold, hold_wait};
 
 /// A grant with less of its TTL left than this, in percent, is renewed before it is returned.
@@ -76,22 +75,18 @@ struct OwnGrant {
 }
 
 impl LockCalls {
-    /// Acquires a lock. `room_to_wait` is the error of the API's limit on waiting calls, if that is reached. It applies
-    /// only if the lock is busy.
+    /// Acquires a lock.
     pub(crate) async fn lock_mutex(
         &self,
         message: v1::MutexLockRequest,
         options: LockOptions,
-        room_to_wait: CallResult<()>,
+        room: WaitRoom,
         client: ClientContext,
     ) -> CallResult<v1::MutexLockResponse> {
         let (may_wait, is_repeatable) = (!message.try_lock, !message.request_id.is_empty());
         let hold = MutexHold::new(message, || random::rng().random(), client.address)?;
         self.context.ping()?;
-        let share = may_wait.then(|| {
-            room_to_wait?;
-            self.context.quotas().wait_shares.try_acquire(self.context.quota_class(client.principal))
-        });
+        let permit = may_wait.then(|| self.try_reserve_wait(&room, &client, WaitNeed::Required));
         let mut call = RunningLock {
             calls: self,
             client,
@@ -103,7 +98,7 @@ impl LockCalls {
             has_waited: false,
             needs_cleanup: false,
         };
-        match call.acquire(share.as_ref()).await {
+        match call.acquire(permit.as_ref()).await {
             Ok(OwnGrant { token, slot, validity }) => {
                 call.needs_cleanup = false;
                 Ok(v1::MutexLockResponse {
@@ -136,13 +131,13 @@ impl LockCalls {
 }
 
 impl RunningLock<'_> {
-    /// Returns a grant that is still valid, and whose client is still waiting for it. `share` is `None` for a try-lock.
-    async fn acquire(&mut self, share: Option<&CallResult<SharePermit>>) -> CallResult<OwnGrant> {
-        let mut grant = self.wait_for_grant(share).await?;
+    /// Returns a grant that is still valid, and whose client is still waiting for it. `permit` is `None` for a try-lock.
+    async fn acquire(&mut self, permit: Option<&CallResult<WaitPermit>>) -> CallResult<OwnGrant> {
+        let mut grant = self.wait_for_grant(permit).await?;
         // The command took long to commit. A client that does short work without renewing expects the TTL that it
         // requested.
         if grant.validity.left() < Duration::from_millis(self.hold.ttl_ms * FRESH_TTL_PERCENT / 100) {
-            grant = match Box::pin(self.send(Wait::Try, Some(grant.token))).await? {
+            grant = match Box::pin(self.send(Wait::Try, Some(grant.token), None)).await? {
                 (State::Held(held), sent_at) => self.own_grant(&held, sent_at),
                 _ => return Err(GRANT_ENDED),
             };
@@ -158,17 +153,20 @@ impl RunningLock<'_> {
     }
 
     /// The last request is a try-lock, which either confirms a grant or leaves the queue. So is the first one if there
-    /// is no room to wait: the waiters for other locks must not keep a caller from a free one.
-    async fn wait_for_grant(&mut self, share: Option<&CallResult<SharePermit>>) -> CallResult<OwnGrant> {
+    /// is no room to wait.
+    async fn wait_for_grant(&mut self, permit: Option<&CallResult<WaitPermit>>) -> CallResult<OwnGrant> {
         loop {
             // Subscribe before submitting, because this node may apply the grant before the outcome arrives.
-            let subscribed = share.filter(|_| !has_passed(self.options.wait_end)).map(|share| self.subscribe(share));
-            let wait = match &subscribed {
-                Some(Ok(_)) => self.queue_wait(),
-                Some(Err(CallError::Stopping)) => return Err(CallError::Stopping),
-                Some(Err(_)) | None => Wait::Try,
+            let permit = permit.filter(|_| !has_passed(self.options.wait_end));
+            let subscribed = permit.map(|permit| self.calls.subscribe_to_grant(permit, self.hold.request));
+            let (subscription, no_room) = match subscribed.transpose() {
+                Ok(subscription) => (subscription, None),
+                Err(CallError::Stopping) => return Err(CallError::Stopping),
+                Err(cause) => (None, Some(cause)),
             };
-            let (state, sent_at) = match self.send(wait, None).await {
+            let wait = if subscription.is_some() { self.queue_wait() } else { Wait::Try };
+            // Boxed, so that a waiting call does not keep this memory.
+            let (state, sent_at) = match Box::pin(self.send(wait, None, no_room)).await {
                 Ok(sent) => sent,
                 Err(CallError::RateLimited { .. }) if wait != Wait::Try && !has_passed(self.options.wait_end) => {
                     continue;
@@ -177,10 +175,10 @@ impl RunningLock<'_> {
                 Err(_) if self.has_waited && has_passed(self.options.wait_end) => return Err(self.busy_error(None)),
                 Err(error) => return Err(error),
             };
-            match (state, subscribed, wait) {
+            match (state, subscription, wait) {
                 (State::Held(held), ..) => return Ok(self.own_grant(&held, sent_at)),
                 (State::Lost(lost), ..) => return Err(self.lost_error(&lost)),
-                (State::Waiting(_), Some(Ok(mut subscription)), Wait::For { wait_ms }) => {
+                (State::Waiting(_), Some(mut subscription), Wait::For { wait_ms }) => {
                     self.has_waited = true;
                     let resend_at = sent_at + Duration::from_millis(wait_ms) / REQUESTS_PER_WAIT;
                     let resend_at = self.options.wait_end.map_or(resend_at, |end| end.min(resend_at));
@@ -188,16 +186,10 @@ impl RunningLock<'_> {
                         return Err(LEADER_LOST);
                     }
                 }
-                (_, Some(Err(no_room)), _) => return Err(no_room),
                 (State::Refused(refused), ..) => return Err(self.busy_error(refused.reason)),
                 (State::Waiting(_), ..) => return Err(self.busy_error(None)),
             }
         }
-    }
-
-    fn subscribe(&self, share: &CallResult<SharePermit>) -> CallResult<HoldSubscription> {
-        share.as_ref().map_err(Clone::clone)?;
-        self.calls.hold_subscribers.subscribe(SubscriptionKey::Request(self.hold.request))
     }
 
     /// Returns how long one request keeps the queue position. Where cleanup cannot shorten that, the TTL limits it.
@@ -209,7 +201,13 @@ impl RunningLock<'_> {
     }
 
     /// Sends the next request of the hold. Returns its outcome, and the time from which a TTL in that counts.
-    async fn send(&mut self, wait: Wait, token: Option<FencingToken>) -> CallResult<(State, Instant)> {
+    /// `no_room` is why the request cannot wait, although the caller wants to.
+    async fn send(
+        &mut self,
+        wait: Wait,
+        token: Option<FencingToken>,
+        no_room: Option<CallError>,
+    ) -> CallResult<(State, Instant)> {
         let Self { calls, client, .. } = *self;
         self.sent_count += 1;
         let time = CallTiming::start_step(self.options.deadline, calls.context.options());
@@ -224,7 +222,10 @@ impl RunningLock<'_> {
         // There is no cleanup until here, because it would let a rejected client write to the log.
         let time = calls.admit_hold(&mut validated, throttle_max, time, &client).await?;
         let needed_cleanup = std::mem::replace(&mut self.needs_cleanup, true);
-        let state = calls.run_hold(validated, time, client).await;
+        let state = match no_room {
+            None => calls.run_hold(validated, time, client).await,
+            Some(cause) => Box::pin(calls.hold_without_wait(validated, cause, time, client)).await,
+        };
         self.needs_cleanup = match state {
             Ok(State::Held(_) | State::Waiting(_)) | Err(CallError::Submit(SubmitError::OutcomeUnknown)) => true,
             Ok(State::Lost(_) | State::Refused(_)) => false,

@@ -13,12 +13,11 @@ use super::message::{Operation, Request, ResponseBuffer};
 use crate::auth::ClientContext;
 use crate::calls::Calls;
 use crate::calls::context::{CallTimer, CallTiming};
-use crate::calls::locks::{HoldContext, end_hold_response};
+use crate::calls::locks::{HoldContext, WaitRoom, end_hold_response};
 use crate::error::{CallError, CallResult};
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
 use crate::multiplexer::{Adapter, Multiplexer, RequestKind};
-use crate::quota::SharePermit;
 
 /// Number of long polls on a connection above which new ones are shortened by a random amount. Otherwise thousands of
 /// polls that started together would also time out and be resent together, which would delay lock handovers.
@@ -139,23 +138,20 @@ impl WebSocketAdapter {
         if multiplexer.wait_count() > LONG_POLL_JITTER_THRESHOLD {
             message.wait_ms = message.wait_ms.map(|wait_ms| wait_ms - random::rng().random_range(0..=wait_ms / 2));
         }
-        let validated = admit_long_poll(multiplexer, &mut message).and_then(|share| {
-            let is_long_poll = message.wait_ms() > 0;
-            Ok((share, is_long_poll, calls.locks.validate_hold(message, client)?))
-        });
-        let (share, is_long_poll, hold) = match validated {
+        // Allow twice the limit, because a client resends an overdue request while the original is still waiting.
+        let room = if message.wait_ms() > 0 { multiplexer.room_to_wait(2) } else { WaitRoom::default() };
+        let is_long_poll = message.wait_ms() > 0 && room.is_available();
+        let mut hold = match calls.locks.validate_hold(message, client) {
             Ok(validated) => validated,
             Err(error) => return self.fail_request(id, timer, client, &error.into()),
         };
+        hold.room = room;
         if hold.is_single_command() {
             let (operation, pending) = hold.into_command();
             return multiplexer.submit(SingleCommandRequest { id, timer, hold: Some(pending) }, operation, time);
         }
         let (calls, client) = (Arc::clone(calls), *client);
-        let future = async move {
-            let _share = share;
-            FinishedHold { id, timer, state: calls.locks.run_hold(hold, time, client).await }
-        };
+        let future = async move { FinishedHold { id, timer, state: calls.locks.run_hold(hold, time, client).await } };
         multiplexer.push_future(is_long_poll, Box::pin(future));
     }
 
@@ -163,29 +159,4 @@ impl WebSocketAdapter {
         error.record_failure(call, client);
         self.responses.push_error(id, error);
     }
-}
-
-/// Applies the limits on long polls. At a limit, a waiter's request is rejected, whereas a holder's renewal is
-/// changed to return without waiting.
-fn admit_long_poll(
-    multiplexer: &Multiplexer<WebSocketAdapter>,
-    message: &mut v1::HoldRequest,
-) -> Result<Option<SharePermit>, CallError> {
-    if message.wait_ms() == 0 {
-        return Ok(None);
-    }
-    let Multiplexer { calls, client, .. } = multiplexer;
-    // Allow twice the limit, because a client resends an overdue request while the original is still waiting.
-    let max = calls.context.options().stream_waits_max;
-    let has_capacity = multiplexer.wait_count() < max.saturating_mul(2);
-    if message.token == 0 {
-        let limit_error = CallError::LimitReached { limit: "stream_waits_max", max };
-        return if has_capacity { Ok(None) } else { Err(limit_error) };
-    }
-    let quota_class = calls.context.quota_class(client.principal);
-    let share = calls.context.quotas().wait_shares.try_acquire(quota_class).ok().filter(|_| has_capacity);
-    if share.is_none() {
-        message.wait_ms = Some(0);
-    }
-    Ok(share)
 }

@@ -1,0 +1,125 @@
+//! Counts the calls in flight against the node's memory limit.
+//!
+//! Calls may use half of the limit, and those that wait three quarters of that half. Waiters therefore always leave room
+//! for the calls that do not wait. Renewals and releases are counted, but never rejected.
+//!
+//! Each call counts with a fixed size. The memory of the process would show a burst of calls too late, and would not
+//! drop when they end.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use crate::error::{CallError, CallResult};
+use crate::metrics::Api;
+
+/// The growth of a node with each waiting gRPC call, including its entry in the queue.
+const CALL_BYTES: u64 = 20 << 10;
+/// The same for an HTTP/1.1 request, which also has a connection to itself.
+const HTTP_WAIT_BYTES: u64 = 48 << 10;
+/// The same for a wait on a `Connect` stream or a WebSocket.
+const STREAM_WAIT_BYTES: u64 = 8 << 10;
+/// What calls may use under any limit.
+const BUDGET_BYTES_MIN: u64 = 32 << 20;
+
+#[derive(Debug)]
+pub(crate) struct CallMemory {
+    limit_mib: u64,
+    budget_bytes: u64,
+    /// Includes `wait_bytes`.
+    total_bytes: Arc<AtomicU64>,
+    wait_bytes: Arc<AtomicU64>,
+}
+
+/// What happens to a call that gets no memory for its wait.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum WaitNeed {
+    /// It fails, as a waiter for a busy lock does.
+    Required,
+    /// It responds at once, as a holder's long poll does. Such waits leave a third of the room to the others.
+    Optional,
+}
+
+/// Bytes that count until this is dropped.
+#[derive(Debug)]
+pub(crate) struct CountedBytes {
+    counter: Arc<AtomicU64>,
+    bytes: u64,
+}
+
+impl CallMemory {
+    pub(crate) fn new(limit_bytes: u64) -> Self {
+        let (total_bytes, wait_bytes) = Default::default();
+        let budget_bytes = BUDGET_BYTES_MIN.max(limit_bytes / 2);
+        Self { limit_mib: limit_bytes >> 20, budget_bytes, total_bytes, wait_bytes }
+    }
+
+    /// Counts a gRPC or HTTP request.
+    pub(crate) fn count_call(&self) -> CountedBytes {
+        CountedBytes::add(&self.total_bytes, CALL_BYTES)
+    }
+
+    /// Returns an error if a new acquire must not stay in flight. A stream or a Redis connection is limited by not
+    /// being read instead.
+    pub(crate) fn check_new_acquire(&self, api: Api) -> CallResult<()> {
+        if is_counted_as_call(api) && self.total_bytes.load(Ordering::Relaxed) > self.budget_bytes {
+            return Err(CallError::TooManyCalls { max_mib: self.limit_mib });
+        }
+        Ok(())
+    }
+
+    pub(crate) fn try_reserve_wait(&self, api: Api, need: WaitNeed) -> CallResult<[CountedBytes; 2]> {
+        let bytes = match api {
+            Api::Grpc | Api::DaprGrpc => CALL_BYTES,
+            Api::Http | Api::DaprHttp => HTTP_WAIT_BYTES,
+            Api::Connect | Api::WebSocket | Api::Redis => STREAM_WAIT_BYTES,
+        };
+        let bytes_max = match need {
+            WaitNeed::Required => self.budget_bytes / 4 * 3,
+            WaitNeed::Optional => self.budget_bytes / 2,
+        };
+        let wait = CountedBytes::add(&self.wait_bytes, bytes);
+        if self.wait_bytes.load(Ordering::Relaxed) > bytes_max {
+            return Err(CallError::NoMemoryToWait { max_mib: self.limit_mib });
+        }
+        let uncounted = if is_counted_as_call(api) { bytes - CALL_BYTES } else { bytes };
+        Ok([wait, CountedBytes::add(&self.total_bytes, uncounted)])
+    }
+}
+
+fn is_counted_as_call(api: Api) -> bool {
+    match api {
+        Api::Grpc | Api::DaprGrpc | Api::Http | Api::DaprHttp => true,
+        Api::Connect | Api::WebSocket | Api::Redis => false,
+    }
+}
+
+impl CountedBytes {
+    fn add(counter: &Arc<AtomicU64>, bytes: u64) -> Self {
+        counter.fetch_add(bytes, Ordering::Relaxed);
+        Self { counter: Arc::clone(counter), bytes }
+    }
+}
+
+impl Drop for CountedBytes {
+    fn drop(&mut self) {
+        self.counter.fetch_sub(self.bytes, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn long_polls_of_holders_leave_room_for_waiters_and_those_for_other_calls() {
+        let memory = CallMemory::new(640 << 20);
+        let fill = |need| {
+            let wait = || Some((memory.count_call(), memory.try_reserve_wait(Api::Grpc, need).ok()?));
+            std::iter::from_fn(wait).collect::<Vec<_>>()
+        };
+        let waits = [WaitNeed::Optional, WaitNeed::Required].map(fill);
+        let call = || Some(memory.count_call()).filter(|_| memory.check_new_acquire(Api::Grpc).is_ok());
+        let others: Vec<_> = std::iter::from_fn(call).collect();
+        assert_eq!((waits.each_ref().map(Vec::len), others.len()), ([8_192, 4_096], 4_096));
+    }
+}
