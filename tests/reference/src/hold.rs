@@ -74,7 +74,12 @@ impl Model {
         let (Some(token), Some(record)) = (token, self.tables.requests.get(&id)) else { return false };
         let is_same_use = match &record.state {
             RequestState::Ended { outcome, .. } => outcome.token.is_some_and(|first| first <= token),
-            _ => self.tokens_of(id).contains(&token.0),
+            // A token that a conversion has replaced still belongs to this use.
+            RequestState::Granted { first_token } => {
+                let lock_count = record.body.as_ref().map_or(0, |body| body.acquire.locks.len());
+                (*first_token..first_token + lock_count as u64).contains(&token.0)
+            }
+            RequestState::Waiting(_) | RequestState::Denied { .. } | RequestState::Rejected { .. } => false,
         };
         self.level >= LEVEL_LOCK_CALLS && !is_same_use
     }

@@ -6,6 +6,7 @@ mod calls;
 mod coverage;
 mod handwritten;
 mod invariants;
+mod lock_calls;
 mod occupancy;
 mod random_logs;
 mod redis_moves;

@@ -3,16 +3,17 @@
 use bytes::Bytes;
 use leasehold_reference::Model;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, ChangeLimits, CloseLease, ConditionalRenew, EndHold, FencingToken, ForceRelease, HeldLock,
-    Hold, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, LimitUnit, LockRequest, LogTime, Mode, OpenSession,
-    Operation, RaiseCounters, Release, Renew, RenewLease, RequestId, SetLevel, SetValue, ShortenGracePeriod, Wait,
+    AbandonedHold, Acquire, CancelAcquire, ChangeLimits, CloseLease, ConditionalRenew, EndHold, FencingToken,
+    ForceRelease, HeldLock, Hold, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, LimitUnit, LockRequest,
+    LogTime, Mode, OpenSession, Operation, RaiseCounters, Release, Renew, RenewLease, RequestId, RequestView, SetLevel,
+    SetValue, ShortenGracePeriod, Wait,
 };
 use proptest::sample::Index;
 
 use crate::calls::CallTracker;
 use crate::steps::{
-    self, ACTORS, CLIENT_COUNT, ExactDeadline, LOCK_NAMES, LeaseSelector, NAMESPACES, SESSION_COUNT, Step,
-    TokenSelector,
+    self, ACTORS, CLIENT_COUNT, ExactDeadline, HoldTokenSelector, LOCK_NAMES, LeaseSelector, NAMESPACES, SESSION_COUNT,
+    Step, TokenSelector,
 };
 
 /// Tracks the clients' request counters and earlier requests.
@@ -143,6 +144,10 @@ impl StepResolver {
         self.acquires.len().checked_sub(1 + nth_last).map(|index| self.acquires[index].clone())
     }
 
+    fn earlier_or_next_hold_id(&self, nth_last: Option<usize>) -> RequestId {
+        hold_id(nth_last.and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last)).unwrap_or(self.holds.len()))
+    }
+
     fn next_request_id(&mut self, client: u64) -> RequestId {
         let counter = &mut self.request_counters[client as usize];
         *counter += 1;
@@ -206,20 +211,24 @@ impl StepResolver {
                     unless_renewed: *unless_renewed,
                 })
             }
-            Step::Hold { nth_last, new_acquire, send_number, token, varied_field } => {
+            Step::Hold { nth_last, new_acquire, send_number, token, varied_field, call } => {
                 let existing = nth_last.and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last));
                 let acquire = match existing {
                     Some(index) => mutate_hold(self.holds[index].clone(), *varied_field),
                     None => self.new_hold(new_acquire, model),
                 };
-                let token = token.as_ref().map(|token| resolve_token(token, model).1);
-                Operation::Hold(Hold { acquire: Acquire { attempt: *send_number, ..acquire }, token, call: None })
+                let token = token.as_ref().and_then(|token| resolve_hold_token(token, acquire.request, model));
+                Operation::Hold(Hold { acquire: Acquire { attempt: *send_number, ..acquire }, token, call: *call })
             }
-            Step::EndHold { nth_last, exit_status } => {
-                let index = nth_last
-                    .and_then(|nth_last| self.holds.len().checked_sub(1 + nth_last))
-                    .unwrap_or(self.holds.len());
-                Operation::EndHold(EndHold { request: hold_id(index), exit_status: *exit_status, token: None })
+            Step::EndHold { nth_last, exit_status, token } => {
+                let request = self.earlier_or_next_hold_id(*nth_last);
+                let token = token.as_ref().and_then(|token| resolve_hold_token(token, request, model));
+                Operation::EndHold(EndHold { request, exit_status: *exit_status, token })
+            }
+            Step::AbandonHolds(holds) => {
+                let resolve =
+                    |&(nth_last, call)| AbandonedHold { request: self.earlier_or_next_hold_id(Some(nth_last)), call };
+                Operation::AbandonHolds(holds.iter().map(resolve).collect())
             }
             Step::AbortCall { nth_last } => self.calls.abort_call(*nth_last).unwrap_or(Operation::Tick),
             Step::CancelUnknown { client, counter_offset, attempt } => {
@@ -437,6 +446,15 @@ pub fn resolve_token(token: &TokenSelector, model: &Model) -> ((String, String),
     let (token, namespace, name) = index.get(&held).clone();
     let other = if name == "a" { "b" } else { "a" };
     ((namespace, if use_wrong_lock { other.into() } else { name }), token)
+}
+
+fn resolve_hold_token(token: &HoldTokenSelector, hold: RequestId, model: &Model) -> Option<FencingToken> {
+    match (token, model.request_view(hold)) {
+        (HoldTokenSelector::Any(token), _) => Some(resolve_token(token, model).1),
+        (HoldTokenSelector::Own, RequestView::Granted { grant, .. }) => grant.grants.last().map(|lock| lock.token),
+        (HoldTokenSelector::Own, RequestView::Ended { outcome, .. }) => outcome.token,
+        (HoldTokenSelector::Own, _) => None,
+    }
 }
 
 fn resolve_lease(lease: &LeaseSelector, model: &Model) -> LeaseId {

@@ -11,6 +11,7 @@ use leasehold_state_machine::{
 };
 
 use crate::coverage::Coverage;
+use crate::lock_calls::{HoldsBeforeEntry, NODES};
 use crate::occupancy::OccupancyChecker;
 use crate::resolve::{StepResolver, session_id};
 use crate::steps::{
@@ -198,7 +199,8 @@ impl ComparisonRun {
         }
         let operation = self.resolver.resolve(step, &self.model);
         // Commands that a node sends on its own have no principal.
-        let sender = if matches!(step, Step::AbortCall { .. }) { &Sender::Anonymous } else { sender };
+        let sender =
+            if matches!(step, Step::AbortCall { .. } | Step::AbandonHolds(_)) { &Sender::Anonymous } else { sender };
         Command {
             principal: access::resolve_principal(sender, &operation, &self.model),
             not_after,
@@ -214,6 +216,7 @@ impl ComparisonRun {
         }
         let decoded = round_trip_batch(&batch)?;
         let before = invariants::StateBeforeEntry::capture(&self.machine);
+        let holds_before = HoldsBeforeEntry::capture(&self.machine, &self.resolver.holds);
         let precheck = self.precheck_label(&decoded);
         let level = self.machine.level();
         let actual = self.machine.apply(id, &decoded);
@@ -242,6 +245,7 @@ impl ComparisonRun {
         ensure_equal("number of outcomes", &actual.outcomes.len(), &expected.outcomes.len())?;
         ensure_equal("events", &actual.events, &expected.events)?;
         self.coverage.record_effects(&actual);
+        holds_before.record_coverage(&self.machine, &batch, &actual.outcomes, &mut self.coverage);
         if batch.commands.iter().all(access::never_cancels_wait) && actual.events.iter().any(is_cancelled_wait) {
             self.coverage.record("a wait ended with the rights of its caller".into());
         }
@@ -297,6 +301,9 @@ impl ComparisonRun {
         updates::compare_latches_and_settings(machine, model)?;
         ensure_equal("moves", &machine.redis_moves(), &model.redis_moves().as_slice())?;
         tracking::compare_tracking(machine, model)?;
+        for node in NODES {
+            ensure_equal("holds served by a node", &machine.holds_served_by(node), &model.holds_served_by(node))?;
+        }
         self.compare_lookups_by_id()
     }
 

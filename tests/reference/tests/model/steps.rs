@@ -1,7 +1,7 @@
 //! Specifications of random logs. Steps contain selectors that are resolved while the log runs, so that a log stays
 //! meaningful when shrinking removes parts of it.
 
-use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, RedisSender};
+use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, LockCall, LockCallId, RedisSender};
 use proptest::sample::Index;
 
 use crate::redis_moves::MoveSpec;
@@ -132,12 +132,16 @@ pub enum Step {
         nth_last: Option<usize>,
         new_acquire: AcquireSpec,
         send_number: u32,
-        token: Option<TokenSelector>,
+        token: Option<HoldTokenSelector>,
+        call: Option<LockCall>,
     },
+    /// Abandons earlier holds, each given by how many holds have started since.
+    AbandonHolds(Vec<(usize, Option<LockCallId>)>),
     /// Ends an earlier hold, or one that has not started yet.
     EndHold {
         nth_last: Option<usize>,
         exit_status: Option<i32>,
+        token: Option<HoldTokenSelector>,
     },
     Release {
         tokens: Vec<TokenSelector>,
@@ -278,4 +282,12 @@ pub enum ExactDeadline {
     /// Uses one of the lease's own tokens.
     LeaseToken(Index),
     AnyToken(TokenSelector),
+}
+
+/// The token that a command of a hold names.
+#[derive(Debug, Clone)]
+pub enum HoldTokenSelector {
+    /// The last token of the hold, if it has any.
+    Own,
+    Any(TokenSelector),
 }

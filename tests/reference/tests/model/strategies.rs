@@ -5,6 +5,7 @@ use proptest::prelude::*;
 use proptest::sample::Index;
 
 use crate::access::{anonymous_steps, authenticated_steps};
+use crate::lock_calls::{LONG_DURATION_MS_MAX, abandon_step, call_strategy, hold_token_strategy, lock_call_step};
 use crate::redis_moves::{move_step, sometimes_from_redis};
 use crate::steps::{
     ACTORS, AcquireSpec, CLIENT_COUNT, EntrySpec, ExactDeadline, LOCK_NAMES, LeaseRequestSpec, LeaseSelector, LogSpec,
@@ -25,6 +26,7 @@ pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => slot_step()])),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![step_strategy(), update_step()])).boxed(),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => tracking_step()])).boxed(),
+        2 => log_strategy_with(prop::bool::weighted(0.2), prop_oneof![Just(1u64), Just(4)], Just(true), Just(None), anonymous_steps(prop_oneof![1 => step_strategy(), 4 => lock_call_step()])).boxed(),
         3 => log_strategy_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
     ]
 }
@@ -191,15 +193,17 @@ fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
         prop::option::weighted(0.65, 0..5usize),
         acquire_strategy(),
         prop_oneof![3 => Just(0u32), 3 => 1..5u32],
-        prop::option::weighted(0.15, token_strategy()),
+        prop::option::weighted(0.15, hold_token_strategy()),
         0..7u8,
+        prop::option::weighted(0.15, call_strategy()),
     )
-        .prop_map(|(nth_last, new_acquire, send_number, token, varied_field)| Step::Hold {
+        .prop_map(|(nth_last, new_acquire, send_number, token, varied_field, call)| Step::Hold {
             nth_last,
             new_acquire,
             send_number,
             token,
             varied_field,
+            call,
         });
     prop_oneof![
         30 => acquire_strategy().prop_map(Step::Acquire),
@@ -212,8 +216,9 @@ fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
         1 => (client_strategy(), 0..4u64, 1..4u32)
             .prop_map(|(client, counter_offset, attempt)| Step::CancelUnknown { client, counter_offset, attempt }),
         9 => hold,
-        3 => (prop::option::weighted(0.8, 0..6usize), exit_status())
-            .prop_map(|(nth_last, exit_status)| Step::EndHold { nth_last, exit_status }),
+        3 => (prop::option::weighted(0.8, 0..6usize), exit_status(), prop::option::weighted(0.15, hold_token_strategy()))
+            .prop_map(|(nth_last, exit_status, token)| Step::EndHold { nth_last, exit_status, token }),
+        1 => abandon_step().boxed(),
         11 => release,
         6 => renew,
         2 => lease_strategy().prop_map(|lease| Step::CloseLease { lease }),
@@ -235,7 +240,7 @@ fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
     ]
 }
 
-fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
+pub fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
     let lock_request = || (0..LOCK_NAMES.len(), mode_strategy());
     let locks = prop_oneof![
         5 => prop::collection::vec(lock_request(), 1),
@@ -369,7 +374,13 @@ pub fn bootstrap_limits() -> Limits {
 }
 
 pub fn high_contention_limits() -> Limits {
-    Limits { leases_max: 30, waiters_per_lock_max: 10, locks_per_lease_max: 12, ..bootstrap_limits() }
+    Limits {
+        leases_max: 30,
+        waiters_per_lock_max: 10,
+        locks_per_lease_max: 12,
+        wait_ms_max: LONG_DURATION_MS_MAX,
+        ..bootstrap_limits()
+    }
 }
 
 fn limit_changes() -> impl Strategy<Value = Vec<(Index, Option<Index>)>> {
