@@ -12,6 +12,7 @@ use leasehold_state_machine::{
     TrackedPattern, UpdateGrant, Wait,
 };
 
+use super::holds::gen_hold_operation;
 use crate::choices::Choices;
 
 pub const NAMESPACES: [&str; 2] = ["n", "m"];
@@ -77,7 +78,10 @@ pub fn next_batch(choices: &mut Choices<'_>, history: &mut CommandHistory, now: 
 }
 
 fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: LogTime) -> Command {
-    let operation = match choices.byte_below(32) {
+    let draw = choices.next_byte();
+    let operation = match draw % 32 {
+        // Holds take the highest byte values, so that most of the corpus keeps its meaning.
+        _ if draw >= 208 => gen_hold_operation(choices, history),
         0..=8 => gen_acquire(choices, history),
         9..=11 => gen_conversion(choices, history),
         12..=14 => gen_resend(choices, history),
@@ -154,9 +158,11 @@ fn principal_for(history: &CommandHistory, operation: &Operation) -> Option<Stri
         Operation::ChangeAccess(_) | Operation::ConditionalChangeAccess { .. } => {
             return Some(Principal::ClusterSecret.to_text());
         }
-        Operation::AbandonAcquire(_) => return None,
+        Operation::AbandonAcquire(_) | Operation::AbandonHolds(_) => return None,
         Operation::Acquire(acquire) => acquire.request.client,
         Operation::CancelAcquire(cancel) => cancel.request.client,
+        Operation::Hold(hold) => hold.acquire.request.counter,
+        Operation::EndHold(end) => end.request.counter,
         _ => history.request_counters.iter().sum(),
     };
     let is_authenticated = history.has_principals && !client.is_multiple_of(3);
@@ -293,7 +299,7 @@ fn gen_cancel(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Cancel
     }
 }
 
-fn pick_grant(choices: &mut Choices<'_>, history: &CommandHistory) -> (String, String, FencingToken, Mode) {
+pub fn pick_grant(choices: &mut Choices<'_>, history: &CommandHistory) -> (String, String, FencingToken, Mode) {
     match history.grants.get(usize::from(choices.byte_below(HISTORY_LEN_MAX as u8))) {
         Some(grant) if !choices.one_in(32) => grant.clone(),
         _ => {

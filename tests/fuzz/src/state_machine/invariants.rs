@@ -162,6 +162,7 @@ fn are_modes_compatible(modes: &[Mode]) -> bool {
 fn namespace_of(operation: &Operation) -> Option<String> {
     match operation {
         Operation::Acquire(acquire) => Some(acquire.namespace.clone()),
+        Operation::Hold(hold) => Some(hold.acquire.namespace.clone()),
         _ => None,
     }
 }

@@ -4,6 +4,7 @@ mod apply;
 mod codec;
 mod files;
 mod generate;
+mod holds;
 mod invariants;
 mod rows;
 
