@@ -6,7 +6,7 @@
 //!
 //! 1. A call returns a grant only as the outcome of its own command. A grant from the queue therefore needs a second
 //!    command, its confirmation.
-//! 2. `sole_call` names a call only while no other command has had the grant as its outcome.
+//! 2. A lease has a sole call only while no other command has had the grant as its outcome.
 //! 3. Only the call itself reports that it has ended without returning the grant.
 //!
 //! Cleanup also never ends anything itself. It only moves a deadline closer, and the next request of any call moves it
@@ -27,7 +27,7 @@ impl StateMachine {
     pub(super) fn is_sole_call(&self, id: RequestId, call: LockCall) -> bool {
         self.lease_slot_of_request(id).is_none_or(|slot| {
             let lease = self.tables.leases().value_at(slot);
-            lease.renewal_state == RenewalState::UNCONFIRMED_HOLD || lease.sole_call == Some(call.id)
+            lease.renewal_state == RenewalState::UNCONFIRMED_HOLD || self.tables.sole_call(slot) == Some(call.id)
         })
     }
 
@@ -58,9 +58,9 @@ impl StateMachine {
 
     fn abandon_hold(&mut self, AbandonedHold { request, call }: AbandonedHold) {
         if let Some(slot) = self.lease_slot_of_request(request) {
-            let lease = self.tables.leases().value_at(slot);
-            if call.is_some() && lease.sole_call == call {
-                self.tables.unconfirm_lease(slot, self.limit_while_unserved(lease.deadline));
+            let deadline = self.tables.leases().value_at(slot).deadline;
+            if call.is_some() && self.tables.sole_call(slot) == call {
+                self.tables.unconfirm_lease(slot, self.limit_while_unserved(deadline));
             }
             return;
         }
@@ -98,7 +98,7 @@ impl StateMachine {
     /// about to expire anyway. Not used by `apply`.
     #[must_use]
     pub fn holds_served_by(&self, node: u64) -> Vec<RequestId> {
-        let waiters = self.tables.waiters().iter().map(|(_, waiter)| waiter);
+        let waiters = self.tables.waiters().iter_unordered().map(|(_, waiter)| waiter);
         let served = waiters.filter(|waiter| {
             waiter.serving_node == Some(node) && self.limit_while_unserved(waiter.deadline) < waiter.deadline
         });

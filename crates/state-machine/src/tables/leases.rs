@@ -30,23 +30,28 @@ impl Tables {
         }
     }
 
-    /// Whoever renews a lease may rely on it, so the renewal also clears its `sole_call`.
+    /// Whoever renews a lease may rely on it, so the renewal also removes its sole call.
     pub(crate) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
         let (slot, level) = (self.leases.find(&id).expect("a renewed lease exists"), self.header.level);
         let lease = self.set_lease_deadline(slot, deadline);
         lease.ttl_ms = ttl_ms;
         lease.renewal_state = lease.renewal_state.after_renewal(level);
-        lease.sole_call = None;
+        self.sole_calls.remove(&id);
+    }
+
+    pub(crate) fn sole_call(&self, slot: SlotId) -> Option<LockCallId> {
+        self.sole_calls.get(&self.leases.row(slot).key).copied()
     }
 
     pub(crate) fn set_sole_call(&mut self, slot: SlotId, call: LockCallId) {
-        self.change_lease(slot).sole_call = Some(call);
+        self.change_lease(slot);
+        self.sole_calls.insert(self.leases.row(slot).key, call);
     }
 
     /// Makes the lease of a hold unconfirmed again, until `deadline`.
     pub(crate) fn unconfirm_lease(&mut self, slot: SlotId, deadline: LogTime) {
-        let lease = self.set_lease_deadline(slot, deadline);
-        (lease.renewal_state, lease.sole_call) = (RenewalState::UNCONFIRMED_HOLD, None);
+        self.set_lease_deadline(slot, deadline).renewal_state = RenewalState::UNCONFIRMED_HOLD;
+        self.sole_calls.remove(&self.leases.row(slot).key);
     }
 
     #[inline]
@@ -66,8 +71,8 @@ impl Tables {
     #[inline]
     fn change_lease(&mut self, slot: SlotId) -> &mut Lease {
         let Row { key: id, value: lease } = self.leases.row_mut(slot);
-        lease.dirty_state =
-            self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), || lease.encode(&self.namespaces));
+        let encode = || lease.encode(&self.namespaces, self.sole_calls.get(id));
+        lease.dirty_state = self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), encode);
         lease
     }
 
@@ -79,7 +84,9 @@ impl Tables {
 
     pub(crate) fn remove_lease(&mut self, slot: SlotId) {
         let Row { key: id, value: lease } = self.leases.remove_at(slot);
-        self.tracker.record_removal(lease.dirty_state, || RowKey::Lease(id), || lease.encode(&self.namespaces));
+        let sole_call = self.sole_calls.remove(&id);
+        let encode = || lease.encode(&self.namespaces, sole_call.as_ref());
+        self.tracker.record_removal(lease.dirty_state, || RowKey::Lease(id), encode);
         self.owners.remove_lease(id, &mut self.tracker);
         self.deadlines.remove(lease.indexed_deadline, ExpiryItem::from_lease(id));
         if lease.session.is_some() {

@@ -37,7 +37,8 @@ impl Tables {
         let StoredLease { namespace, ttl_ms, deadline, renewal_state, force_release_count, session, sole_call } = lease;
         let session = session.map(|session| Box::new(session.into_owned()));
         let lease = Lease::new(self.find_or_insert_namespace(&namespace), ttl_ms, deadline, renewal_state);
-        self.leases.insert_new(id, Lease { force_release_count, session, sole_call, ..lease });
+        self.leases.insert_new(id, Lease { force_release_count, session, ..lease });
+        self.sole_calls.extend(sole_call.map(|call| (id, call)));
     }
 
     fn rebuild_leases(&mut self) -> Result<(), RestoreError> {

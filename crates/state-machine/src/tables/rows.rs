@@ -19,8 +19,8 @@ use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
 use crate::{
     Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_LOCK_CALLS, LEVEL_MIN, LEVEL_PATTERN_STATES,
-    LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LockCallId, LogTime,
-    LossReason, Mode, RedisMove, Rejection, ReplacedCluster, RequestId, Setting,
+    LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LogTime, LossReason, Mode,
+    RedisMove, Rejection, ReplacedCluster, RequestId, Setting,
 };
 
 /// Placeholder for the session ID in the `Actor` key of a hold (`LeaseRequest::Hold`). Each hold has its own lease, so
@@ -94,8 +94,6 @@ pub(crate) struct Lease {
     pub(crate) renewal_state: RenewalState,
     /// Number of this lease's grants that were force-released.
     pub(crate) force_release_count: u32,
-    /// The only `Lock` call that can have returned this lease's grant, if there is exactly one (M138).
-    pub(crate) sole_call: Option<LockCallId>,
     /// Set if the lease is a session, that is, one that a client opened explicitly.
     pub(crate) session: Option<Box<Session>>,
     pub(crate) grants: TokenList,
@@ -114,7 +112,6 @@ impl Lease {
             deadline,
             renewal_state,
             force_release_count: 0,
-            sole_call: None,
             session: None,
             grants: TokenList::Empty,
             indexed_deadline: LogTime(0),

@@ -23,7 +23,7 @@ use super::tracked_locks::TrackedLocks;
 use crate::containers::interner::StringInterner;
 use crate::containers::slab::SlotId;
 use crate::containers::table::Table;
-use crate::{FencingToken, LeaseId, LogTime, RequestId};
+use crate::{FencingToken, LeaseId, LockCallId, LogTime, RequestId};
 
 /// A namespace with leases, reservations or waiters.
 #[derive(Debug, Default)]
@@ -55,6 +55,9 @@ pub(crate) struct Tables {
     /// Details that all grants of a request share. They are encoded in the request's row, but kept separately in
     /// memory, because few requests have them and a field in `Request` would add 8 bytes per lock.
     pub(super) shared_details: BTreeMap<RequestId, CowDetails>,
+    /// The only `Lock` call that can have returned the grant of a lease, if there is exactly one (M138). It is encoded
+    /// in the lease's row. A field in `Lease` would add 16 bytes per lock.
+    pub(super) sole_calls: BTreeMap<LeaseId, LockCallId>,
     pub(super) losses: LossRecords,
     pub(super) lease_ends: LeaseEndTable,
     pub(super) released_leases: Bitmap<u64>,

@@ -18,7 +18,9 @@ impl Tables {
     pub(crate) fn encode_row(&self, key: &RowKey) -> Option<Vec<u8>> {
         match key {
             RowKey::LimitOverrides(namespace) => Some(codec::encode(&self.limit_overrides.get(namespace)?.overrides)),
-            RowKey::Lease(lease) => self.leases.get(lease).map(|lease| lease.encode(&self.namespaces)),
+            RowKey::Lease(id) => {
+                self.leases.get(id).map(|lease| lease.encode(&self.namespaces, self.sole_calls.get(id)))
+            }
             RowKey::Grant(token) => Some(self.grants.get(token)?.encode(&self.locks, &self.leases, &self.requests)),
             RowKey::Waiter(waiter) => self.waiters.get(waiter).map(tail::encode),
             RowKey::Request(id) => self.requests.get(id).map(|request| request.encode(self.shared_details.get(id))),

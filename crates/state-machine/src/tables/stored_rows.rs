@@ -35,7 +35,7 @@ pub(crate) struct StoredLease<'a> {
 tail!(StoredLease<'_> { 1 => sole_call since LEVEL_LOCK_CALLS, });
 
 impl Lease {
-    pub(crate) fn encode(&self, namespaces: &NamespaceTable) -> Vec<u8> {
+    pub(crate) fn encode(&self, namespaces: &NamespaceTable, sole_call: Option<&LockCallId>) -> Vec<u8> {
         tail::encode(&StoredLease {
             namespace: namespaces.row(self.namespace).key.clone(),
             ttl_ms: self.ttl_ms,
@@ -43,7 +43,7 @@ impl Lease {
             renewal_state: self.renewal_state,
             force_release_count: self.force_release_count,
             session: self.session.as_deref().map(Cow::Borrowed),
-            sole_call: self.sole_call,
+            sole_call: sole_call.copied(),
         })
     }
 }
