@@ -8,7 +8,7 @@ use leasehold_state_machine::{HISTORY_GRANTS_MAX, LISTED_MAX, LockHistory};
 use super::ReadCalls;
 use crate::auth::ClientContext;
 use crate::calls::context::{CallTiming, applied_index, state_lag_ms};
-use crate::error::{CallError, CallResult};
+use crate::error::CallResult;
 use crate::{convert, validate};
 
 impl ReadCalls {
@@ -30,13 +30,7 @@ impl ReadCalls {
             let recorded = state.lock_history(&lock.namespace, &lock.name).map(LockHistory::decoded);
             (recorded, lock.advanced_by(state_lag_ms(&state, clock)), applied_index(&state))
         };
-        // An entry becomes visible in the state just before its events reach the event bus, so wait for the bus.
-        self.context
-            .node()
-            .watch_applied()
-            .wait_for(|applied| *applied >= read_index)
-            .await
-            .map_err(|_| CallError::Stopping)?;
+        self.wait_for_events(read_index).await?;
         let mut response = self.event_bus.history(&lock, read_index, limit).await;
         if let Some(recorded) = recorded {
             merge_recorded(&mut response, &recorded, limit);

@@ -8,7 +8,7 @@ use leasehold_state_machine::{LogTime, StateMachine};
 
 use super::ReadCalls;
 use crate::calls::context::{applied_index, state_lag_ms};
-use crate::error::{CallError, CallResult};
+use crate::error::CallResult;
 
 /// The point in the log at which a view was taken.
 #[derive(Clone, Copy)]
@@ -28,13 +28,7 @@ impl ReadCalls {
     /// Adds the time during which log time stood still, as far as this node has observed it.
     pub(super) async fn correct_loss_age(&self, loss: Option<&mut v1::Loss>, read: ReadPosition) -> CallResult<()> {
         let Some(loss) = loss else { return Ok(()) };
-        // An entry becomes visible in the state just before its events reach the event bus, so wait for the bus.
-        self.context
-            .node()
-            .watch_applied()
-            .wait_for(|applied| *applied >= read.index)
-            .await
-            .map_err(|_| CallError::Stopping)?;
+        self.wait_for_events(read.index).await?;
         let lost_at = LogTime(read.time.0.saturating_sub(loss.ago_ms));
         // Log time never runs ahead of real time, so it remains a lower bound if the wall clock was set back.
         loss.ago_ms = loss.ago_ms.max(self.event_bus.event_age_ms(lost_at));

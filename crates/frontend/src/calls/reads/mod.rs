@@ -16,6 +16,7 @@ use self::principal_locks::PrincipalScanCache;
 pub(crate) use self::watch::AuthorizedWatch;
 use crate::calls::context::CallContext;
 use crate::calls::statistics::Statistics;
+use crate::error::{CallError, CallResult};
 use crate::quota::FairShares;
 use crate::watch::{EventBus, WatchThrottles};
 
@@ -45,5 +46,12 @@ impl ReadCalls {
     /// Reports the loss of the leader to all watches.
     pub(crate) fn end_watches(&self) {
         self.event_bus.notify_leader_lost();
+    }
+
+    /// Waits until the event bus has the events up to a log index. An entry becomes visible in the state just before
+    /// its events reach the bus.
+    async fn wait_for_events(&self, index: u64) -> CallResult<()> {
+        let mut applied = self.context.node().watch_applied();
+        applied.wait_for(|applied| *applied >= index).await.map(drop).map_err(|_| CallError::Stopping)
     }
 }
