@@ -1,50 +1,50 @@
 """A safe lock client on generated gRPC stubs. docs/grpc.md explains its three rules."""
 
 import contextlib
+import secrets
 import threading
-import time
 from collections.abc import Callable, Iterator
-from typing import Any
+from time import CLOCK_BOOTTIME, clock_gettime, sleep
 
 import grpc
 from channel import STUB
-from leasehold.v1 import mutex_pb2
+from leasehold.v1.mutex_pb2 import MutexLockRequest, MutexRenewRequest, MutexUnlockRequest
 
 FINAL = "ABORTED NOT_FOUND INVALID_ARGUMENT FAILED_PRECONDITION RESOURCE_EXHAUSTED UNAUTHENTICATED PERMISSION_DENIED UNIMPLEMENTED"
 
 
-def call(method: Any, request: Any, timeout: Any = 1, retry_until: float = float("inf")) -> tuple[Any, float]:
-    """Repeats a call until its result is definite. Returns the response, and when its request was sent."""
+def call[R](method: Callable[..., R], request: object, timeout: int | None = 1, until: float = float("inf")) -> tuple[R, float]:
+    """Repeats a call until its result is definite. Returns the response, and when its validity ends."""
     while True:
-        sent_at = time.clock_gettime(time.CLOCK_BOOTTIME)  # monotonic, and keeps running during suspend
+        sent_at = clock_gettime(CLOCK_BOOTTIME)  # monotonic, and keeps running during suspend
         try:
-            return method(request, timeout=timeout), sent_at
+            return (response := method(request, timeout=timeout)), sent_at + getattr(response, "valid_for_ms", 0) / 1000
         except grpc.RpcError as error:
-            if error.code().name in FINAL.split() or sent_at > retry_until:
+            if error.code().name in FINAL.split() or sent_at > until:
                 raise
             print("retrying:", error.code().name, error.details(), flush=True)
-            time.sleep(0.1)
+            sleep(0.1)
 
 
 @contextlib.contextmanager
 def lock(name: str) -> Iterator[tuple[int, Callable[[], bool]]]:
     """Waits for the lock. Yields the fencing token for your storage (rule 3), and a check that you may still work (rule 2)."""
-    grant, sent_at = call(STUB.Lock, mutex_pb2.MutexLockRequest(name=name, ttl_ms=10_000), timeout=None)
-    renewal = mutex_pb2.MutexRenewRequest(handle=grant.handle)
-    response, sent_at = (grant, sent_at) if grant.renew_after_ms else call(STUB.Renew, renewal)
-    valid_until, ended = sent_at + response.valid_for_ms / 1000, threading.Event()
-
-    def renew() -> None:  # rule 1
-        nonlocal response, valid_until
-        with contextlib.suppress(grpc.RpcError):
-            while not ended.wait(response.renew_after_ms / 1000):
-                response, sent_at = call(STUB.Renew, renewal, retry_until=valid_until)
-                valid_until = sent_at + response.valid_for_ms / 1000
-        ended.set()
-
-    threading.Thread(target=renew, daemon=True).start()
+    request_id, grant, ended = secrets.token_hex(16), None, threading.Event()
     try:
-        yield grant.fencing_token, lambda: not ended.is_set() and time.clock_gettime(time.CLOCK_BOOTTIME) < valid_until
-    finally:
+        grant, valid_until = call(STUB.Lock, MutexLockRequest(name=name, request_id=request_id, ttl_ms=10_000), timeout=None)
+        has_time = 0 < 2 * grant.renew_after_ms / 1000 < valid_until - clock_gettime(CLOCK_BOOTTIME)  # a retry may have used it up
+        response, valid_until = (grant, valid_until) if has_time else call(STUB.Renew, MutexRenewRequest(handle=grant.handle))
+
+        def renew() -> None:  # rule 1
+            nonlocal response, valid_until
+            with contextlib.suppress(grpc.RpcError):
+                while not ended.wait(response.renew_after_ms / 1000):
+                    response, valid_until = call(STUB.Renew, MutexRenewRequest(handle=grant.handle), until=valid_until)
+            ended.set()
+
+        threading.Thread(target=renew, daemon=True).start()
+        yield grant.fencing_token, lambda: not ended.is_set() and clock_gettime(CLOCK_BOOTTIME) < valid_until
+    finally:  # always unlock, but without a grant, keep the error of Lock
         ended.set()
-        call(STUB.Unlock, mutex_pb2.MutexUnlockRequest(handle=grant.handle), retry_until=valid_until)
+        with contextlib.nullcontext() if grant else contextlib.suppress(grpc.RpcError):
+            call(STUB.Unlock, MutexUnlockRequest(request_id=request_id), until=clock_gettime(CLOCK_BOOTTIME) + 10)

@@ -2,13 +2,19 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/hex"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/resolver"
 	"google.golang.org/grpc/resolver/manual"
+	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
+
+// The number of MutexLockRequest.request_id.
+const requestIDField = 8
 
 func init() { libraries["grpc"] = connectGrpc }
 
@@ -25,14 +31,19 @@ func connectGrpc(addresses []string, _ int) loadClient {
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultServiceConfig(`{"loadBalancingConfig": [{"round_robin": {}}]}`)))
 	// The name and the handle are each the string in field 1 of their message, so StringValue replaces generated code.
-	call := func(method, argument string) string {
+	call := func(method string, request *wrapperspb.StringValue) string {
 		var response wrapperspb.StringValue
-		check(channel.Invoke(context.Background(), "/leasehold.v1.MutexService/"+method, wrapperspb.String(argument), &response))
+		check(channel.Invoke(context.Background(), "/leasehold.v1.MutexService/"+method, request, &response))
 		return response.Value
 	}
 	return statelessClient(func(name string, work func()) {
-		handle := call("Lock", name)
+		var id [16]byte
+		rand.Read(id[:])
+		request := wrapperspb.String(name)
+		tag := protowire.AppendTag(nil, requestIDField, protowire.BytesType)
+		request.ProtoReflect().SetUnknown(protowire.AppendString(tag, hex.EncodeToString(id[:])))
+		handle := call("Lock", request)
 		work()
-		call("Unlock", handle)
+		call("Unlock", wrapperspb.String(handle))
 	}, channel.Close)
 }
