@@ -6,10 +6,10 @@ use anyhow::{Context, Result, ensure};
 use leasehold_system_tests::transcript::IdMap;
 use leasehold_system_tests::{CodeBlock, DevNode, code_blocks};
 
-fn is_curl_installed() -> bool {
-    let is_installed = Command::new("curl").arg("--version").output().is_ok();
+fn is_installed(program: &str) -> bool {
+    let is_installed = Command::new(program).arg("--version").output().is_ok();
     if !is_installed {
-        leasehold_testkit::report_skipped("curl is not installed; the curl commands of the manual are not run");
+        leasehold_testkit::report_skipped(&format!("{program} is not installed; the pages that use it are not run"));
     }
     is_installed
 }
@@ -19,17 +19,20 @@ fn find_handle(text: &str) -> Option<&str> {
     text.split_once("\"handle\":")?.1.split('"').nth(1)
 }
 
-/// Runs each block that starts with `program`, compares its output with the next block, and returns the number of such
-/// blocks. `HANDLE` in a command stands for the last lock handle that was printed.
+/// Runs each block that calls `program`, compares its output with the next block, and returns the number of such
+/// blocks. `HANDLE` in a command stands for the last lock handle that was printed. The blocks share the variable `id`.
 pub(crate) fn run_session(dev: &DevNode, blocks: &[CodeBlock], program: &str) -> Result<usize> {
     let mut ids = IdMap::default();
     let mut handle = String::new();
     let mut block_count = 0;
-    for (index, commands) in blocks.iter().enumerate().filter(|(_, block)| block.text.starts_with(program)) {
+    let id_file = tempfile::NamedTempFile::new()?;
+    let id_file = id_file.path().display();
+    let calls_program = |block: &CodeBlock| block.text.lines().any(|line| line.starts_with(program));
+    for (index, commands) in blocks.iter().enumerate().filter(|(_, block)| calls_program(block)) {
         let expected = blocks.get(index + 1).filter(|block| block.language == "text");
         let expected = expected.with_context(|| format!("no expected output follows:\n{}", commands.text))?;
         let script = ids.to_run_ids(&commands.text).replace("HANDLE", &handle);
-        let mut printed = dev.run_shell(&format!("set -e\n{script}"))?;
+        let mut printed = dev.run_shell(&format!("set -e\nid=$(cat '{id_file}')\n{script}\necho $id >'{id_file}'"))?;
         if let (Some(on_page), Some(in_run)) = (find_handle(&expected.text), find_handle(&printed)) {
             handle = in_run.to_owned();
             printed = printed.replace(&handle, on_page);
@@ -42,7 +45,7 @@ pub(crate) fn run_session(dev: &DevNode, blocks: &[CodeBlock], program: &str) ->
 
 #[test]
 fn http_page_session_matches_actual_output() -> Result<()> {
-    if !is_curl_installed() {
+    if !is_installed("curl") || !is_installed("jq") {
         return Ok(());
     }
     let blocks = code_blocks(include_str!("../../../../docs/http.md"));
@@ -53,7 +56,7 @@ fn http_page_session_matches_actual_output() -> Result<()> {
 
 #[test]
 fn dapr_page_session_matches_actual_output() -> Result<()> {
-    if !is_curl_installed() {
+    if !is_installed("curl") {
         return Ok(());
     }
     let blocks = code_blocks(include_str!("../../../../docs/dapr.md"));

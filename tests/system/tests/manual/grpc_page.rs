@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use leasehold_system_tests::{DevNode, code_blocks};
-use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually, leasehold_binary};
+use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, Cluster, ClusterOptions, eventually, leasehold_binary};
 use leasehold_testkit::third_party::tools;
 use leasehold_testkit::workspace_root;
 use serde_json::Value;
@@ -64,10 +64,11 @@ fn documented_grpcurl_commands_succeed() -> Result<()> {
     ensure!(run_session(&dev, &blocks, "grpcurl ")? == 2, "the section should lock, and then renew and unlock");
     ensure!(dev.holder_token("orders").is_none(), "the lock is still held");
 
-    dev.run_shell("leasehold acquire orders --ttl 1h")?;
-    let token = dev.holder_token("orders").context("a token")?;
-    let printed = dev.run_shell(&find_commands(PAGE, "LockService/Get")?)?;
-    ensure!(printed.contains(&token.to_string()), "{printed}");
+    let value = "MTAuMC4wLjU6ODA4MA==";
+    let lock = find_commands(PAGE, "MutexService/Lock")?;
+    dev.run_shell(&lock.replace(r#""ttl_ms""#, &format!(r#""value": "{value}", "ttl_ms""#)))?;
+    let printed: Value = serde_json::from_str(&dev.run_shell(&find_commands(PAGE, "LockService/Get")?)?)?;
+    ensure!(printed["lock"]["holders"][0]["value"] == value, "{printed}");
     Ok(())
 }
 
@@ -237,6 +238,27 @@ async fn example_client_without_quorum_stops_before_its_successor_starts() -> Re
     // The holder may have been paused between one check and its output.
     ensure!(work_count(&holder) <= count + 1, "two clients worked at once:\n{}", holder.output());
     ensure!(holder.output().contains("lost orders"), "{}", holder.output());
+    Ok(())
+}
+
+#[tokio::test]
+async fn example_client_unlocks_after_an_interrupted_lock() -> Result<()> {
+    let Some(example) = Example::prepare()? else { return Ok(()) };
+    let cluster = Cluster::start(ClusterOptions { nodes: 1, ..ClusterOptions::default() }).await?;
+    // The interrupt arrives after the grant, and before the client has seen the response.
+    let program = "
+import client
+def interrupted(request, timeout, send=client.STUB.Lock):
+    request.ttl_ms = 300_000
+    send(request, timeout=timeout)
+    raise KeyboardInterrupt
+client.STUB.Lock = interrupted
+try:
+    with client.lock('orders'): pass
+except KeyboardInterrupt: print('interrupted')";
+    let script = format!("PYTHONPATH=gen:examples/grpc python3 -c \"{program}\"\nleasehold acquire orders --try");
+    let printed = stdout_of(example.command(&script)?.env("LEASEHOLD_ENDPOINTS", cluster.node(1).client_address()))?;
+    ensure!(printed.starts_with("interrupted"), "{printed}");
     Ok(())
 }
 

@@ -8,6 +8,7 @@ mod curl_sessions;
 mod deploy;
 mod grpc_page;
 mod observe_page;
+mod proxies;
 mod readme;
 mod recipes;
 mod redis_page;
