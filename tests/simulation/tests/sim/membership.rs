@@ -11,7 +11,7 @@ fn concurrent_inits_form_one_cluster() {
 
 #[test]
 fn reverted_disk_waits_for_a_running_node_with_newer_entries_but_not_for_ever() {
-    let args = "--seed 15 --once --steps 1 --clients 2 --level 9 --websocket --persistent none --rounds 0 --ask none";
+    let args = "--seed 15 --once --steps 1 --clients 2 --websocket --persistent none --rounds 0 --ask none";
     let (output, summary) = run_sim_as_drawn(&args.split(' ').collect::<Vec<_>>()).unwrap();
     assert!(output.status.success(), "{}", violations_text(&summary));
     assert_eq!(summary["cases"]["reverted disk/newest log can win"], 3, "{summary}");
