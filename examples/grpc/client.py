@@ -29,9 +29,9 @@ def call[R](method: Callable[..., R], request: object, timeout: int | None = 1, 
 @contextlib.contextmanager
 def lock(name: str) -> Iterator[tuple[int, Callable[[], bool]]]:
     """Waits for the lock. Yields the fencing token for your storage (rule 3), and a check that you may still work (rule 2)."""
-    request_id, grant, ended = secrets.token_hex(16), None, threading.Event()
+    key, grant, ended = secrets.token_hex(16), None, threading.Event()
     try:
-        grant, valid_until = call(STUB.Lock, MutexLockRequest(name=name, request_id=request_id, ttl_ms=10_000), timeout=None)
+        grant, valid_until = call(STUB.Lock, MutexLockRequest(name=name, request_id=key, ttl_ms=10_000), timeout=None)
         has_time = 0 < 2 * grant.renew_after_ms / 1000 < valid_until - clock_gettime(CLOCK_BOOTTIME)  # a retry may have used it up
         response, valid_until = (grant, valid_until) if has_time else call(STUB.Renew, MutexRenewRequest(handle=grant.handle))
 
@@ -47,4 +47,4 @@ def lock(name: str) -> Iterator[tuple[int, Callable[[], bool]]]:
     finally:  # always unlock, but without a grant, keep the error of Lock
         ended.set()
         with contextlib.nullcontext() if grant else contextlib.suppress(grpc.RpcError):
-            call(STUB.Unlock, MutexUnlockRequest(request_id=request_id), until=clock_gettime(CLOCK_BOOTTIME) + 10)
+            call(STUB.Unlock, MutexUnlockRequest(request_id=key, handle=grant and grant.handle), until=clock_gettime(CLOCK_BOOTTIME) + 10)

@@ -154,6 +154,9 @@ pub(crate) struct UnlockTarget {
     pub(crate) request: RequestId,
     /// The name of the lock and the token of its grant, if the call has a handle.
     pub(crate) grant: Option<(String, FencingToken)>,
+    /// The request of the call's id, if that is not the one of its handle. A node of 0.7.0 ignores the id of a `Lock`,
+    /// so during an upgrade, a repeated `Lock` can leave both.
+    pub(crate) other_request: Option<RequestId>,
 }
 
 impl UnlockTarget {
@@ -161,13 +164,11 @@ impl UnlockTarget {
         let id = (!request_id.is_empty()).then(|| parse_request_id(request_id)).transpose()?;
         if handle.is_empty() {
             let id = id.ok_or_else(|| CallError::invalid("handle", "required, unless `request_id` is set"))?;
-            return Ok(Self { request: id.request(), grant: None });
+            return Ok(Self { request: id.request(), grant: None, other_request: None });
         }
         let (hold, token) = MutexHold::from_handle(handle, None)?;
-        if id.is_some_and(|id| id != hold.id) {
-            return Err(CallError::invalid("request_id", "must be that of the Lock call that returned `handle`"));
-        }
-        Ok(Self { request: hold.request, grant: Some((hold.lock.name, token)) })
+        let other_request = id.filter(|id| *id != hold.id).map(|id| id.request());
+        Ok(Self { request: hold.request, grant: Some((hold.lock.name, token)), other_request })
     }
 }
 

@@ -63,18 +63,22 @@ impl LockCalls {
         }
     }
 
-    /// Ends the hold of a handle or a request id.
+    /// Ends the holds of a handle and a request id. The result is that of the handle, if there is one.
     pub(crate) async fn unlock_mutex(
         &self,
         message: v1::MutexUnlockRequest,
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::MutexUnlockResponse> {
-        let UnlockTarget { request, grant } = UnlockTarget::new(&message.handle, &message.request_id)?;
+        let UnlockTarget { request, grant, other_request } = UnlockTarget::new(&message.handle, &message.request_id)?;
         let (name, token) = grant.unzip();
         self.context.ping()?;
         let end = self.prepare_end_hold(request, token, message.exit_status, &client)?;
         let ended = end_hold_response(self.context.submit_audited(&client, end, time.deadline()).await)?;
+        if let Some(request) = other_request {
+            let end = self.prepare_end_hold(request, None, None, &client)?;
+            end_hold_response(Box::pin(self.context.submit_audited(&client, end, time.deadline())).await)?;
+        }
         if ended.released { Ok(v1::MutexUnlockResponse {}) } else { Err(lost_error(name, ended.reason(), "", "")) }
     }
 }

@@ -160,10 +160,20 @@ async fn id_must_be_random_and_belong_to_one_request() {
         assert_eq!(invalid_field(locked), "request_id");
     }
     let plain_digits = "886313e13b8a53729b900c9aee199e5d";
-    let locked = lock(&server, v1::MutexLockRequest { request_id: plain_digits.into(), ..request() }).await.unwrap();
+    lock(&server, v1::MutexLockRequest { request_id: plain_digits.into(), ..request() }).await.unwrap();
     let other_lock = v1::MutexLockRequest { request_id: plain_digits.into(), ..long_lock_request("b") };
     assert_eq!(invalid_field(lock(&server, other_lock).await), "request_id");
-    let mixed = v1::MutexUnlockRequest { handle: locked.handle, request_id: ID.into(), exit_status: None };
-    assert_eq!(invalid_field(MutexServiceClient::new(server.channel()).unlock(mixed).await), "request_id");
-    assert!(is_held(&server, "a"));
+}
+
+/// As after a `Lock` that was repeated on a node that ignores the id.
+#[tokio::test]
+async fn unlock_ends_both_requests_if_its_handle_and_its_id_differ() {
+    let server = Server::start().await;
+    let handle = lock(&server, long_lock_request("a")).await.unwrap().handle;
+    let waiting = spawn_lock(&server, request()).await;
+    let both = v1::MutexUnlockRequest { handle, request_id: ID.into(), exit_status: None };
+    with_timeout(MutexServiceClient::new(server.channel()).unlock(both)).await.unwrap();
+    assert!(!is_held(&server, "a") && server.queue_length("a") == 0);
+    // The call may have been granted in between.
+    let _result = with_timeout(waiting).await.unwrap();
 }
