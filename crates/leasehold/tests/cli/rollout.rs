@@ -34,8 +34,8 @@ fn upgraded_cluster_keeps_the_default_app_id() {
     let cluster = Cluster::start_with_flags(&["--dapr-store", "locks", "--level-max", "8"]);
     dapr_lock(cluster.listen_addresses()[2], "", "a");
     let cluster = cluster.restart(&["--dapr-store", "locks"]);
-    eventually("level 9", || cluster.run(["cluster", "raise-level"]).code == 0);
-    assert_eq!(cluster.run(["cluster", "status", "-o", "json"]).json()["level"], 9);
+    eventually("the highest level", || cluster.run(["cluster", "raise-level"]).code == 0);
+    assert_eq!(cluster.run(["cluster", "status", "-o", "json"]).json()["level"], leasehold_state_machine::LEVEL_MAX);
     dapr_lock(cluster.listen_addresses()[2], "", "b");
     assert_eq!(["a", "b"].map(|name| cluster.holder_count(&format!("lock||default||{name}"))), [1, 1]);
 }

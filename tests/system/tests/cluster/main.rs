@@ -13,6 +13,7 @@ mod followers;
 #[cfg(target_os = "linux")]
 mod hostname;
 mod invalid_input;
+mod lock_calls;
 mod membership;
 mod multi_site;
 mod restore;
