@@ -10,7 +10,7 @@ NODES = os.environ.get("LEASEHOLD_ENDPOINTS", "127.0.0.1:7400,127.0.0.1:7410,127
 OPTIONS = {
     "grpc.service_config": Path(__file__).with_name("service_config.json").read_text(),
     "grpc.default_authority": "localhost",  # required; with TLS, a name in the nodes' certificates
-    "grpc.keepalive_time_ms": 10_000,
+    "grpc.keepalive_time_ms": 2000,
     "grpc.keepalive_timeout_ms": 2000,
     "grpc.http2.ping_timeout_ms": 2000,
     "grpc.http2.max_pings_without_data": 0,
