@@ -174,3 +174,19 @@ async fn waiters_of_a_silent_node_block_a_lock_only_briefly() {
         assert!(deadline_after(Duration::ZERO) <= latest);
     }
 }
+
+#[tokio::test]
+async fn busy_names_the_holder_even_if_the_last_command_gets_no_outcome() {
+    let nodes = ThreeNodeCluster::start(FrontendOptions::default()).await;
+    let (leader, follower) = (&nodes.leader.server, &nodes.follower.server);
+    lock(leader, v1::MutexLockRequest { owner: "host-1".into(), ..long_lock_request("a") }).await.unwrap();
+    let mut request = lock_request("a").into_request();
+    request.set_timeout(Duration::from_secs(2));
+    let (locked, ()) = tokio::join!(lock(follower, request), async {
+        eventually("queued", || follower.queue_length("a") == 1).await;
+        settle(leader).await;
+        nodes.leader.link.send_replace(LinkState::DropsOutcomes);
+    });
+    assert!(locked.as_ref().unwrap_err().message().contains("held by 'host-1'"), "{locked:?}");
+    assert_busy(locked);
+}

@@ -171,6 +171,7 @@ impl RunningLock<'_> {
                 Err(CallError::RateLimited { .. }) if wait != Wait::Try && !has_passed(self.options.wait_end) => {
                     continue;
                 }
+                Err(denied @ CallError::Denied(_)) => return Err(denied),
                 // The deadline cut the last request short. The lock was busy until then.
                 Err(_) if self.has_waited && has_passed(self.options.wait_end) => return Err(self.busy_error(None)),
                 Err(error) => return Err(error),
@@ -249,7 +250,10 @@ impl RunningLock<'_> {
     }
 
     fn busy_error(&self, reason: Option<Reason>) -> CallError {
-        let detail = if let Some(Reason::Busy(busy)) = reason { busy::describe(&busy) } else { String::new() };
+        let detail = match reason {
+            Some(Reason::Busy(busy)) => busy::describe(&busy),
+            _ => busy::describe_from_state(&self.calls.context.state(), &self.hold),
+        };
         CallError::LockBusy { name: self.hold.lock.name.clone(), detail }
     }
 
