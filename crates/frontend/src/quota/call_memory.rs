@@ -118,7 +118,10 @@ mod tests {
             std::iter::from_fn(wait).collect::<Vec<_>>()
         };
         let waits = [WaitNeed::Optional, WaitNeed::Required].map(fill);
-        let call = || Some(memory.count_call()).filter(|_| memory.check_new_acquire(Api::Grpc).is_ok());
+        let call = || {
+            let counted = memory.count_call();
+            memory.check_new_acquire(Api::Grpc).is_ok().then_some(counted)
+        };
         let others: Vec<_> = std::iter::from_fn(call).collect();
         assert_eq!((waits.each_ref().map(Vec::len), others.len()), ([8_192, 4_096], 4_096));
     }

@@ -119,7 +119,7 @@ impl Change<'_> {
     fn label(&self, operation: &Operation, outcome: &Outcome) -> Option<&'static str> {
         let kept_grant = match (self.before, self.after) {
             (RequestView::Granted { grant: old, .. }, RequestView::Granted { grant: new, .. }) => {
-                Some((old, new)).filter(|_| old.lease == new.lease)
+                (old.lease == new.lease).then_some((old, new))
             }
             _ => None,
         };
