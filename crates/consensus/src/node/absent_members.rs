@@ -9,6 +9,12 @@ use crate::raft::membership;
 use crate::types::{NodeNumber, RaftId};
 
 impl Node {
+    /// Returns the numbers of the other members.
+    #[must_use]
+    pub fn other_members(&self) -> BTreeSet<NodeNumber> {
+        membership::peers(&self.instance().raft).into_iter().map(|(id, _)| id.number()).collect()
+    }
+
     /// Returns the other nodes that have not responded to a heartbeat for an election timeout. That is all of them on a
     /// node that is not the leader, or has just become it.
     #[must_use]

@@ -1,8 +1,8 @@
 //! Converts calls into the records of the common history.
 //!
-//! The request id of the hold, its lease and its slot come from the log. A `Lock` that returned neither a grant nor busy
-//! has no record: as one with an unknown outcome, it would justify every later denial of its lock. It justifies denials
-//! only while the log has its wait or grant.
+//! The request id of the hold, its lease and its slot come from the log. A `Lock` that returned neither a grant nor
+//! busy has no record: as one with an unknown outcome, it would justify every later denial of its lock. It justifies
+//! denials only while the log has its wait or grant.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The two invariants that make it safe to repeat a `Lock`. They hold under all faults, and at every format level.
+//! The two invariants that make it safe to repeat a `Lock`. Below format level 10, the second holds only for pauses of
+//! less than a minute.
 
 use leasehold_state_machine::LossReason;
 

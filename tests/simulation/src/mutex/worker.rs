@@ -102,7 +102,8 @@ impl<'a> MutexWorker<'a> {
         CurrentRound { number, request }
     }
 
-    /// Repeats the `Lock` until one copy has a definite result, or the client gives up. The other copies stay in `open`.
+    /// Repeats the `Lock` until one copy has a definite result, or the client gives up. The other copies stay in
+    /// `open`.
     async fn acquire(&mut self, round: &CurrentRound, open: &mut OpenLocks<'a>) -> Option<HeldLock> {
         let is_repeatable = round.request.is_repeatable();
         let copies = if is_repeatable { self.random.random_range(1..=LOCK_COPIES_MAX) } else { 1 };

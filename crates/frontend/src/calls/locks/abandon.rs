@@ -39,12 +39,15 @@ impl AbandonQueue {
     }
 
     /// Abandons the waits of this node's earlier process, which the leader may have missed if the restart was quick.
-    /// From then on, abandons those of silent members while this node leads. The node must have caught up with the log.
+    /// From then on, abandons those of removed members and, while this node leads, of silent ones. The node must have
+    /// caught up with the log.
     pub(super) async fn monitor_members(&self, node: &Node) {
         self.abandon_waits_of(node, node.id());
-        let mut silent_polls = BTreeMap::new();
+        let (mut members, mut silent_polls) = (node.other_members(), BTreeMap::new());
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
+            let earlier_members = std::mem::replace(&mut members, node.other_members());
+            earlier_members.difference(&members).for_each(|removed| self.abandon_waits_of(node, *removed));
             if *node.watch_leader().borrow() != Some(node.id()) {
                 silent_polls.clear();
                 continue;
