@@ -164,7 +164,7 @@ impl Message {
             owner: if has_dedicated_lease { format!("client-{client}") } else { String::new() },
             lease,
             wait: if plan.wait_steps == 0 { Wait::Try } else { Wait::For { wait_ms } },
-            actor: actor.map(str::to_owned),
+            actor: actor.map(Into::into),
             lock_delay_ms: scenario.steps_to_ms(lock_delay),
             min_hold_ms: scenario.steps_to_ms(min_hold),
             ..Default::default()

@@ -184,7 +184,7 @@ impl Model {
             locks: acquire.locks.clone(),
             owner: acquire.owner.clone(),
             metadata: acquire.metadata.clone(),
-            actor: acquire.actor.clone(),
+            actor: acquire.actor.clone().map(Into::into),
             principal: self.principal_name(),
             lock_delay_ms: acquire.lock_delay_ms,
             min_hold_ms: acquire.min_hold_ms,

@@ -17,7 +17,7 @@ impl Model {
             && let RequestState::Waiting(waiter_id) = self.tables.requests[&hold.acquire.request].state
         {
             let waiter = self.tables.waiters.get_mut(&waiter_id).expect("the waiter exists");
-            waiter.serving_node = hold.call.map(|call| call.node);
+            waiter.serving_node = hold.call.map(|call| call.node.into());
         }
         outcome
     }

@@ -60,8 +60,8 @@ impl Model {
             fields.add_if(ttl_ms < limits.ttl_ms_min || ttl_ms > limits.ttl_ms_max, "ttl_ms");
         }
         fields.add_if(matches!(acquire.lease, LeaseRequest::Dedicated { .. }) && acquire.actor.is_some(), "actor");
-        let is_invalid_actor = |actor: &String| is_invalid_text(actor, limits.actor_bytes_max as usize);
-        fields.add_if(acquire.actor.as_ref().is_some_and(is_invalid_actor), "actor");
+        let is_invalid_actor = |actor: &str| is_invalid_text(actor, limits.actor_bytes_max as usize);
+        fields.add_if(acquire.actor.as_deref().is_some_and(is_invalid_actor), "actor");
         if let Wait::For { wait_ms } = acquire.wait {
             fields.add_if(is_invalid_wait(wait_ms, limits), "wait_ms");
         }

@@ -1,7 +1,7 @@
 //! Limits the size of each request message of all gRPC services.
 //!
-//! tonic's own limit fails with `OUT_OF_RANGE` and no details. gRPC's code for this is `RESOURCE_EXHAUSTED`, and a client
-//! that repeats calls with an unexpected code would send the same message forever.
+//! tonic's own limit fails with `OUT_OF_RANGE` and no details. gRPC's code for this is `RESOURCE_EXHAUSTED`, and a
+//! client that repeats calls with an unexpected code would send the same message forever.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,7 +1,7 @@
 //! Counts the calls in flight against the node's memory limit.
 //!
-//! Calls may use half of the limit, and those that wait three quarters of that half. Waiters therefore always leave room
-//! for the calls that do not wait. Renewals and releases are counted, but never rejected.
+//! Calls may use half of the limit, and those that wait three quarters of that half. Waiters therefore always leave
+//! room for the calls that do not wait. Renewals and releases are counted, but never rejected.
 //!
 //! Each call counts with a fixed size. The memory of the process would show a burst of calls too late, and would not
 //! drop when they end.

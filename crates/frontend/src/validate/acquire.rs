@@ -25,7 +25,7 @@ pub(crate) fn acquire_request(
         owner: message.owner,
         metadata: message.metadata,
         wait: message.wait_ms.map_or(Wait::Try, |wait_ms| Wait::For { wait_ms }),
-        actor: (!message.actor.is_empty()).then_some(message.actor),
+        actor: (!message.actor.is_empty()).then(|| message.actor.into()),
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
         min_hold_ms: message.min_hold_ms,

@@ -104,7 +104,7 @@ pub(crate) fn hold_request(
         metadata: message.metadata,
         lease: LeaseRequest::Hold { ttl_ms },
         wait: message.wait_ms.map_or(Wait::Try, |_| hold_wait(ttl_ms, wait_ms_max)),
-        actor,
+        actor: actor.map(Into::into),
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
         min_hold_ms: message.min_hold_ms,

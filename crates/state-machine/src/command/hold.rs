@@ -32,8 +32,8 @@ tail!(Hold { ..acquire, 32 => call since LEVEL_LOCK_CALLS, });
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LockCall {
     pub id: LockCallId,
-    /// The number of the node that serves the call.
-    pub node: u64,
+    /// The number of the node that serves the call. A wider type would enlarge every [`crate::Command`].
+    pub node: u32,
     /// Whether an earlier command of this call has been applied. The hold then has a record, unless the call has been
     /// paused for so long that its `Unlock` may have been forgotten (M139).
     pub is_resumed: bool,

@@ -30,8 +30,8 @@ impl StateMachine {
         }
     }
 
-    /// Creates a grant for each lock, a lease if the request has no session, and the request record. `wait` is set if the
-    /// request was queued.
+    /// Creates a grant for each lock, a lease if the request has no session, and the request record. `wait` is set if
+    /// the request was queued.
     pub(super) fn grant_locks(
         &mut self,
         claim: Claim,

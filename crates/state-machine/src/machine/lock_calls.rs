@@ -41,7 +41,7 @@ impl StateMachine {
             (Outcome::Queued(_), _) => {
                 let state = self.tables.requests().get(&id).map(|request| &request.state);
                 let Some(&RequestState::Waiting { waiter, .. }) = state else { unreachable!("the hold is queued") };
-                self.tables.set_serving_node(waiter, call.map(|call| call.node));
+                self.tables.set_serving_node(waiter, call.map(|call| call.node.into()));
             }
             _ => {}
         }

@@ -33,10 +33,12 @@ impl Tables {
     /// Whoever renews a lease may rely on it, so the renewal also removes its sole call.
     pub(crate) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
         let (slot, level) = (self.leases.find(&id).expect("a renewed lease exists"), self.header.level);
-        let lease = self.set_lease_deadline(slot, deadline);
+        let lease = self.change_lease(slot, Some(deadline));
         lease.ttl_ms = ttl_ms;
         lease.renewal_state = lease.renewal_state.after_renewal(level);
-        self.sole_calls.remove(&id);
+        if lease.renewal_state.is_hold() {
+            self.sole_calls.remove(&id);
+        }
     }
 
     pub(crate) fn sole_call(&self, slot: SlotId) -> Option<LockCallId> {
@@ -44,47 +46,42 @@ impl Tables {
     }
 
     pub(crate) fn set_sole_call(&mut self, slot: SlotId, call: LockCallId) {
-        self.change_lease(slot);
+        self.change_lease(slot, None);
         self.sole_calls.insert(self.leases.row(slot).key, call);
     }
 
     /// Makes the lease of a hold unconfirmed again, until `deadline`.
     pub(crate) fn unconfirm_lease(&mut self, slot: SlotId, deadline: LogTime) {
-        self.set_lease_deadline(slot, deadline).renewal_state = RenewalState::UNCONFIRMED_HOLD;
+        self.change_lease(slot, Some(deadline)).renewal_state = RenewalState::UNCONFIRMED_HOLD;
         self.sole_calls.remove(&self.leases.row(slot).key);
     }
 
-    #[inline]
-    fn set_lease_deadline(&mut self, slot: SlotId, deadline: LogTime) -> &mut Lease {
-        let Row { key: id, value: lease } = self.leases.row_mut(slot);
-        // A later deadline is indexed lazily, when the old one is reached.
-        if deadline < lease.indexed_deadline {
-            self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::from_lease(*id));
-            lease.indexed_deadline = deadline;
-        }
-        let lease = self.change_lease(slot);
-        lease.deadline = deadline;
-        lease
-    }
-
-    /// Records that a lease is about to change. An earlier deadline must also be indexed.
-    #[inline]
-    fn change_lease(&mut self, slot: SlotId) -> &mut Lease {
+    /// Records that a lease is about to change, and sets its deadline, if there is a new one.
+    #[inline(always)]
+    fn change_lease(&mut self, slot: SlotId, deadline: Option<LogTime>) -> &mut Lease {
         let Row { key: id, value: lease } = self.leases.row_mut(slot);
         let encode = || lease.encode(&self.namespaces, self.sole_calls.get(id));
         lease.dirty_state = self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), encode);
+        if let Some(deadline) = deadline {
+            // A later deadline is indexed lazily, when the old one is reached.
+            if deadline < lease.indexed_deadline {
+                self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::from_lease(*id));
+                lease.indexed_deadline = deadline;
+            }
+            lease.deadline = deadline;
+        }
         lease
     }
 
     /// Counts a force-released grant. The next renewal reports the count to the holder.
     pub(crate) fn record_force_release(&mut self, slot: SlotId) {
-        let lease = self.change_lease(slot);
+        let lease = self.change_lease(slot, None);
         lease.force_release_count = lease.force_release_count.saturating_add(1);
     }
 
     pub(crate) fn remove_lease(&mut self, slot: SlotId) {
         let Row { key: id, value: lease } = self.leases.remove_at(slot);
-        let sole_call = self.sole_calls.remove(&id);
+        let sole_call = if lease.renewal_state.is_hold() { self.sole_calls.remove(&id) } else { None };
         let encode = || lease.encode(&self.namespaces, sole_call.as_ref());
         self.tracker.record_removal(lease.dirty_state, || RowKey::Lease(id), encode);
         self.owners.remove_lease(id, &mut self.tracker);

@@ -28,7 +28,7 @@ fn raw_hold() -> Hold {
 
 /// Call `number` runs on the node with that number.
 fn call_hold(number: u64, is_resumed: bool) -> Hold {
-    Hold { call: Some(LockCall { id: call_id(number), node: number, is_resumed }), ..raw_hold() }
+    Hold { call: Some(LockCall { id: call_id(number), node: number.try_into().unwrap(), is_resumed }), ..raw_hold() }
 }
 
 fn lock(call: u64) -> Operation {

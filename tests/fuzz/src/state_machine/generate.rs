@@ -232,7 +232,7 @@ fn gen_acquire(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Opera
         metadata: if choices.one_in(16) { pick_string(choices) } else { String::new() },
         lease,
         wait: gen_wait(choices),
-        actor: (under_session && choices.one_in(2)).then(|| choices.pick(&["x", "y", "z", ""]).to_owned()),
+        actor: (under_session && choices.one_in(2)).then(|| choices.pick(&["x", "y", "z", ""]).into()),
         lock_delay_ms: if choices.one_in(6) { choices.next_u64(1..=400) } else { 0 },
         value: if choices.one_in(8) { choices.take(5).to_vec().into() } else { Vec::new().into() },
         min_hold_ms: if choices.one_in(6) { choices.next_u64(1..=400) } else { 0 },
@@ -259,7 +259,7 @@ fn gen_conversion(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Op
         metadata: String::new(),
         lease: LeaseRequest::Convert { token },
         wait: gen_wait(choices),
-        actor: choices.one_in(4).then(|| choices.pick(&["x", "y", "z"]).to_owned()),
+        actor: choices.one_in(4).then(|| choices.pick(&["x", "y", "z"]).into()),
         ..Acquire::default()
     };
     push_recent(&mut history.acquires, acquire.clone());

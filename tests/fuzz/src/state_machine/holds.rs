@@ -19,7 +19,7 @@ pub fn gen_hold_operation(choices: &mut Choices<'_>, history: &CommandHistory) -
             let acquire = gen_acquire(choices);
             let call = (!choices.one_in(4)).then(|| LockCall {
                 id: pick_call_id(choices),
-                node: choices.next_u64(1..=2),
+                node: choices.next_u64(1..=2) as u32,
                 is_resumed: choices.one_in(4),
             });
             Operation::Hold(Hold { acquire, token, call })

@@ -220,7 +220,7 @@ pub(super) fn detect_deadlocks() -> u64 {
         let lease = LeaseRequest::Session { session: session_id(client_id) };
         let mut acquire = acquire(client_id, lock_requests(lock, 1, Mode::Exclusive), lease, wait);
         "default".clone_into(&mut acquire.namespace);
-        acquire.actor = Some("a".to_owned());
+        acquire.actor = Some("a".into());
         acquire.request.counter = counter;
         Operation::Acquire(acquire)
     };

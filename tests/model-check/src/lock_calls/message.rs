@@ -69,7 +69,7 @@ impl Message {
                     LockKind::Refresh { token } => (Wait::Try, Some(FencingToken(token))),
                 };
                 let is_resumed = is_resumed && !has_bug(SeededBug::OmitsResumedFlag);
-                let call = Some(LockCall { id: call_id(call), node: u64::from(call) + 1, is_resumed });
+                let call = Some(LockCall { id: call_id(call), node: u32::from(call) + 1, is_resumed });
                 let acquire = hold_acquire(REQUEST, scenario.steps_to_ms(plan.ttl_steps), wait);
                 Operation::Hold(Hold { acquire, token, call })
             }

@@ -23,7 +23,11 @@ fn call_id() -> impl Strategy<Value = LockCallId> {
 }
 
 pub fn call_strategy() -> impl Strategy<Value = LockCall> {
-    (call_id(), NODES, prop::bool::weighted(0.2)).prop_map(|(id, node, is_resumed)| LockCall { id, node, is_resumed })
+    (call_id(), NODES, prop::bool::weighted(0.2)).prop_map(|(id, node, is_resumed)| LockCall {
+        id,
+        node: node as u32,
+        is_resumed,
+    })
 }
 
 pub fn hold_token_strategy() -> impl Strategy<Value = HoldTokenSelector> {

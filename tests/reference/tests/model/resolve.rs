@@ -84,7 +84,7 @@ const INVALID_ACQUIRE_MUTATIONS: &[fn(&mut Acquire)] = &[
     // IDs of early dedicated leases, which stay alive for a while but are not sessions.
     |a| a.lease = LeaseRequest::Session { session: LeaseId(100) },
     |a| a.lease = LeaseRequest::Session { session: LeaseId(103) },
-    |a| a.actor = Some(String::new()),
+    |a| a.actor = Some("".into()),
     |a| a.actor = Some("long".into()),
     |a| a.lock_delay_ms = 501,
     |a| a.min_hold_ms = u64::MAX,
@@ -178,7 +178,11 @@ impl StepResolver {
                     actor: match actor {
                         None => None,
                         Some(0) => Some(ACTORS[0].into()),
-                        Some(_) => model.grant_view(held.1).map(|grant| grant.actor).filter(|actor| !actor.is_empty()),
+                        Some(_) => model
+                            .grant_view(held.1)
+                            .map(|grant| grant.actor)
+                            .filter(|actor| !actor.is_empty())
+                            .map(Into::into),
                     },
                     ..Default::default()
                 };

@@ -84,8 +84,8 @@ async fn check_proxy(proxy: ProxyProgram) -> Result<()> {
     result.context("a call hangs").flatten().with_context(|| process.output())
 }
 
-/// Replaces the page's addresses with local ones. Each of `hosts` has its local gRPC and HTTP address. A port belongs to
-/// the host on the same line.
+/// Replaces the page's addresses with local ones. Each of `hosts` has its local gRPC and HTTP address. A port belongs
+/// to the host on the same line.
 fn localize(config: &str, hosts: &[(String, [String; 2])]) -> Result<String> {
     let localize_line = |line: &str| {
         let Some((host, addresses)) = hosts.iter().find(|(host, _)| line.contains(host)) else {

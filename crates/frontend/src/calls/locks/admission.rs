@@ -73,7 +73,8 @@ impl LockCalls {
         let acquire = request.acquire().expect("`admit_end` handles releases");
         let class = request.classify(state);
         if class == RequestClass::New {
-            // A read barrier would keep a burst of calls in flight. The error is retryable, so it needs no confirmation.
+            // A read barrier would keep a burst of calls in flight. The error is retryable, so it needs no
+            // confirmation.
             self.context.quotas().call_memory.check_new_acquire(client.api)?;
         }
         // A follower reports that a request is queued before it applies the entry, and must not charge it again.

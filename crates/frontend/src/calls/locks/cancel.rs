@@ -12,8 +12,9 @@
 //! since been renewed (`unless_renewed`). This protects a Redis client that got no reply: it may find over another
 //! connection that it holds the lock, extend the lock, and rely on it.
 //!
-//! **The holds of `Lock` calls without an id.** Their cancel is retried in the same way. It also undoes a renewed grant, because only
-//! this node has the id, and so only this node can have renewed it. `abandon.rs` cleans up after a call with an id.
+//! **The holds of `Lock` calls without an id.** Their cancel is retried in the same way. It also undoes a renewed
+//! grant, because only this node has the id, and so only this node can have renewed it. `abandon.rs` cleans up after a
+//! call with an id.
 
 use std::fmt;
 use std::pin::Pin;
@@ -132,8 +133,8 @@ impl CancelQueue {
         CancelGuard { queue: self.clone(), job: Some(job), is_armed: true }
     }
 
-    /// Creates a guard for the hold of a `Lock` call without an id. Its cancel has the highest attempt number, so it also
-    /// ends the requests that are still in flight. Unlike `EndHold`, it does not count as a run (M126).
+    /// Creates a guard for the hold of a `Lock` call without an id. Its cancel has the highest attempt number, so it
+    /// also ends the requests that are still in flight. Unlike `EndHold`, it does not count as a run (M126).
     pub(crate) fn new_hold_guard(&self, request: RequestId) -> CancelGuard {
         let (attempt, acquire_state) = (Attempt::MAX, AcquireState::NodeHold);
         let job = CancelJob { request, attempt, generated_id: None, acquire_state };

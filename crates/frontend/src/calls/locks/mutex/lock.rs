@@ -131,7 +131,8 @@ impl LockCalls {
 }
 
 impl RunningLock<'_> {
-    /// Returns a grant that is still valid, and whose client is still waiting for it. `permit` is `None` for a try-lock.
+    /// Returns a grant that is still valid, and whose client is still waiting for it. `permit` is `None` for a
+    /// try-lock.
     async fn acquire(&mut self, permit: Option<&CallResult<WaitPermit>>) -> CallResult<OwnGrant> {
         let mut grant = self.wait_for_grant(permit).await?;
         // The command took long to commit. A client that does short work without renewing expects the TTL that it
@@ -239,7 +240,8 @@ impl RunningLock<'_> {
         // The calls of one hold share no counter, so each of their requests counts as the latest.
         let attempt = if self.is_repeatable { 0 } else { self.sent_count };
         let is_resumed = self.is_repeatable && self.has_waited;
-        let call = LockCall { id: self.id, node: self.calls.context.node().id(), is_resumed };
+        let node = self.calls.context.node().id().try_into().expect("a node number has 10 bits");
+        let call = LockCall { id: self.id, node, is_resumed };
         Hold { call: (level >= LEVEL_LOCK_CALLS).then_some(call), ..self.hold.command(attempt, wait, token) }
     }
 
