@@ -5,9 +5,7 @@ use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::{LevelChange, RaiseLevelError, StartError, StopReason, SubmitError, Tuning};
-use leasehold_state_machine::{
-    ChangeSetting, LEVEL_MAX, LEVEL_SERVING_MIN, Operation, Outcome, Rejection, SetLevel, Setting,
-};
+use leasehold_state_machine::{LEVEL_MAX, LEVEL_SERVING_MIN, Operation, Outcome, Rejection, SetLevel};
 
 use crate::cluster::{Cluster, TIMEOUT, applied_index, is_held_with_token, open_session};
 
@@ -17,7 +15,7 @@ async fn raise_level(cluster: &Cluster, via: u64, level: Option<u32>) -> Result<
 
 /// Returns an operation that needs the highest level.
 fn newest_operation() -> Operation {
-    let operation = Operation::ChangeSetting(ChangeSetting::Set(Setting::DaprAppIdRequired));
+    let operation = Operation::AbandonHolds(Vec::new());
     assert_eq!(operation.required_level(), LEVEL_MAX);
     operation
 }
