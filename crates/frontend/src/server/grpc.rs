@@ -106,12 +106,6 @@ async fn serve_connection(
         .max_header_list_size(HEADER_BYTES_MAX)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(connection.idle_timeout());
-    let mut serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
-    // An error only means that the client's connection broke, so it is ignored.
-    tokio::select! {
-        biased;
-        _ = serving.as_mut() => return,
-        () = signals.wait(&tracker) => serving.as_mut().graceful_shutdown(),
-    }
-    let _result = serving.await;
+    let serving = pin!(builder.serve_connection(TokioIo::new(connection), service));
+    signals.serve(&tracker, serving, |serving| serving.graceful_shutdown()).await;
 }

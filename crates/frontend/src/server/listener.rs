@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::net::SocketAddr;
+use std::pin::Pin;
 
 use leasehold_consensus::runtime;
 use tokio::sync::watch;
@@ -20,8 +21,24 @@ pub(super) struct CloseSignals {
 }
 
 impl CloseSignals {
-    /// Returns when the connection must accept no more requests. Those in flight, including streams, run to their end.
-    pub(super) async fn wait(&self, tracker: &RequestTracker) {
+    /// Drives `serving` to its end. Calls `shut_down` once the connection must accept no more requests. Those in
+    /// flight, including streams, run to their end.
+    pub(super) async fn serve<C: Future>(
+        &self,
+        tracker: &RequestTracker,
+        mut serving: Pin<&mut C>,
+        shut_down: impl FnOnce(Pin<&mut C>),
+    ) {
+        // An error only means that the client's connection broke, so it is ignored.
+        tokio::select! {
+            biased;
+            _ = serving.as_mut() => return,
+            () = self.wait(tracker) => shut_down(serving.as_mut()),
+        }
+        let _result = serving.await;
+    }
+
+    async fn wait(&self, tracker: &RequestTracker) {
         let dismissal = async {
             self.outage.wait_for_dismissal().await;
             // HTTP/1 has no GOAWAY. Closing an idle connection would cut off a request that is on its way.

@@ -301,6 +301,10 @@ async fn monitor_contact(calls: Arc<Calls>, redis: Arc<redis::ClusterConnectivit
             calls.locks.end_all_waits();
         }
     };
+    let send_clients_away = |contact| {
+        outage.set_leaderless(contact != Contact::Restored);
+        end_resumable(contact);
+    };
     let fail_pings = |contact| calls.context.set_leaderless(contact != Contact::Restored);
     let report_stuck = async {
         let mut health = calls.context.health().clone();
@@ -310,9 +314,8 @@ async fn monitor_contact(calls: Arc<Calls>, redis: Arc<redis::ClusterConnectivit
     };
     tokio::join!(
         report_stuck,
-        monitor_leader(node.watch_leader(), election, |contact| outage.set_leaderless(contact != Contact::Restored)),
         monitor_leader(node.watch_leader(), || node.election_timeout(), fail_pings),
-        monitor_leader(node.watch_leader(), election, end_resumable),
+        monitor_leader(node.watch_leader(), election, send_clients_away),
         monitor_lag(calls.context.health().clone(), end_resumable),
         monitor_leader(node.watch_leader(), || no_leader_timeout, end_others),
     );

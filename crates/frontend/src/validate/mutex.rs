@@ -20,7 +20,7 @@ use super::{DEFAULT_NAMESPACE, rules, ttl_or_default};
 use crate::error::{CallError, CallResult};
 
 /// What all requests of the hold have in common. Admission checks it against the limits.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) struct MutexHold {
     /// The secret from which `request` is derived.
     id: HoldSecret,
@@ -100,22 +100,23 @@ impl MutexHold {
 
     /// Returns the handle of the hold, which has been granted `token`. It omits defaults, to stay short.
     pub(crate) fn handle(&self, token: FencingToken) -> String {
-        let Self { id, namespace, lock: LockRequest { name, mode }, ttl_ms, value, min_hold_ms, .. } = self.clone();
-        let lock = match mode {
+        let Self { id, namespace, lock: LockRequest { name, mode }, ttl_ms, value, min_hold_ms, .. } = self;
+        let (name, ttl_ms, min_hold_ms) = (name.clone(), *ttl_ms, *min_hold_ms);
+        let lock = match *mode {
             Mode::Exclusive => v1::LockRequest { name, ..Default::default() },
             Mode::Shared => v1::LockRequest { name, mode: v1::Mode::Shared.into(), ..Default::default() },
             Mode::Permits { permits, limit } => {
                 v1::LockRequest { name, mode: v1::Mode::Permits.into(), permits, limit }
             }
         };
-        let namespace = if namespace == DEFAULT_NAMESPACE { String::new() } else { namespace };
+        let namespace = if namespace == DEFAULT_NAMESPACE { String::new() } else { namespace.clone() };
         let renewal = v1::HoldRequest {
             namespace,
             id: id.to_digits(),
             locks: vec![lock],
             ttl_ms,
             token: token.0,
-            value: value.into(),
+            value: value.to_vec(),
             min_hold_ms,
             ..Default::default()
         };

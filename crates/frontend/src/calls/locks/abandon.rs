@@ -56,7 +56,7 @@ impl AbandonQueue {
             silent_polls.retain(|member, _| silent.contains(member));
             for member in silent {
                 let polls = silent_polls.entry(member).and_modify(|polls| *polls += 1).or_insert(0_u32);
-                // Not at the first poll, when a new leader may not have heard from any member yet.
+                // Not at the first poll, when a new leader may have no response from any member yet.
                 if *polls % POLLS_PER_CLEANUP == 1 {
                     self.abandon_waits_of(node, member);
                 }

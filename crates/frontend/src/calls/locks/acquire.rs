@@ -10,19 +10,21 @@
 //! **Waits.** A call registers its wait before it submits the command, because this node may apply the grant before the
 //! outcome arrives. See `waits` for how a wait ends, and `cancel` for aborted calls.
 
+mod response;
+
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use leasehold_consensus::SubmitError;
 use leasehold_failpoints::failpoint;
 use leasehold_proto::v1;
-use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, GrantOutcome, HeldOutcome, LeaseRequest, LogTime, LossReason, Operation, Outcome, Role,
-    Wait as WaitMode,
+    Acquire, CancelAcquire, HeldOutcome, LeaseRequest, LogTime, LossReason, Operation, Outcome, Role, Wait as WaitMode,
 };
 use tokio::time::timeout_at;
 
+pub(crate) use self::response::GuardedResponse;
+use self::response::{disarm_if_retryable, granted_response, unguarded_error, unguarded_response};
 use super::admission::{Admission, Request};
 use super::cancel::CancelGuard;
 use super::waits::WaitEnd;
@@ -33,46 +35,6 @@ use crate::calls::statistics::CountedCall;
 use crate::error::{CallError, CallResult};
 use crate::quota::WaitNeed;
 use crate::{convert, grant_log, validate};
-
-/// A response that has not been delivered yet. Dropping it releases the acquired locks.
-#[derive(Debug)]
-pub(crate) struct GuardedResponse {
-    response: v1::AcquireResponse,
-    guard: Option<CancelGuard>,
-}
-
-impl GuardedResponse {
-    /// Disarms the guard and returns the response. From here on, the grant ends with its lease or when the client
-    /// cancels it.
-    pub(crate) fn into_response(self) -> v1::AcquireResponse {
-        if let Some(guard) = self.guard {
-            guard.disarm();
-        }
-        self.response
-    }
-
-    /// Returns the value of the `result` label for metrics.
-    pub(crate) fn result_label(&self) -> &'static str {
-        match &self.response.result {
-            Some(AcquireResult::Granted(_)) => "ok",
-            Some(AcquireResult::Busy(_)) => "held",
-            Some(AcquireResult::WaitEnded(_)) => "wait_ended",
-            Some(AcquireResult::Ended(_)) => "ended",
-            Some(AcquireResult::Deadlock(_)) => "deadlock",
-            None => "none",
-        }
-    }
-
-    /// Returns whether the acquire was denied because the lock is held or waiting would deadlock.
-    pub(crate) fn is_denied(&self) -> bool {
-        matches!(self.response.result, Some(AcquireResult::Busy(_) | AcquireResult::Deadlock(_)))
-    }
-
-    /// Returns the response and its still armed guard, for APIs that deliver the response later.
-    pub(crate) fn into_parts(self) -> (v1::AcquireResponse, Option<CancelGuard>) {
-        (self.response, self.guard)
-    }
-}
 
 /// An acquire that has been validated but not submitted.
 pub(crate) struct ValidatedAcquire {
@@ -473,29 +435,4 @@ fn uses_existing_lease(acquire: &Acquire) -> bool {
         LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => false,
         LeaseRequest::Session { .. } | LeaseRequest::Convert { .. } => true,
     }
-}
-
-/// Returns the response for a grant. The guard stays armed until the response is delivered.
-fn granted_response(granted: GrantOutcome, guard: CancelGuard, client: &ClientContext) -> GuardedResponse {
-    failpoint!("grant::answer::before", pass);
-    grant_log::log_delivery(&granted, client);
-    GuardedResponse { response: convert::granted_response(granted), guard: Some(guard) }
-}
-
-/// Wraps a response that leaves nothing to cancel.
-fn unguarded_response(response: v1::AcquireResponse, guard: CancelGuard) -> GuardedResponse {
-    guard.disarm();
-    GuardedResponse { response, guard: None }
-}
-
-/// Passes on an error that leaves nothing to cancel.
-fn unguarded_error(error: CallError, guard: CancelGuard) -> CallError {
-    guard.disarm();
-    error
-}
-
-/// Leaves the acquire in effect so that the client can retry it. If the request id was generated, the client cannot
-/// retry, and dropping the guard cancels the acquire.
-fn disarm_if_retryable(guard: CancelGuard, error: CallError) -> CallError {
-    if guard.has_generated_id() { error } else { unguarded_error(error, guard) }
 }
