@@ -17,7 +17,7 @@ mod variables;
 mod verbs;
 
 pub use self::cluster::{DEMO_STORE_NAME, LocalCluster, LocalClusterOptions, NODES_MAX, Ports, is_formed};
-pub use self::dir::{ClusterDir, JournalEntry};
+pub use self::dir::{ClusterDir, JournalEntry, UnrequestedExit};
 pub use self::faults::follower::FaultFollower;
 pub use self::faults::relay::{Chunk, relay};
 pub use self::faults::{DiskFault, Fault, Faults};

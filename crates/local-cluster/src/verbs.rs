@@ -192,7 +192,7 @@ async fn isolate(cluster: &ClusterDir, words: &[String], cuts_clients: bool) -> 
             "{text} names every node, so it would cut no link: isolate them one at a time"
         )));
     }
-    inject(cluster, &text, &ids, |_| Ok(vec![Fault::Isolate { nodes: ids.clone(), cuts_clients }])).await
+    inject(cluster, &text, |_| Ok(vec![Fault::Isolate { nodes: ids.clone(), cuts_clients }])).await
 }
 
 async fn cut(cluster: &ClusterDir, words: &[String], is_one_way: bool) -> Result<(), Failure> {
@@ -200,7 +200,7 @@ async fn cut(cluster: &ClusterDir, words: &[String], is_one_way: bool) -> Result
     let cuts = arguments::cuts(&groups, is_one_way)?;
     let sides: Vec<_> = groups.iter().map(|group| join_ids(group)).collect();
     let text = format!("cut {}{}", sides.join(" "), if is_one_way { " --one-way" } else { "" });
-    inject(cluster, &text, &arguments::sorted(groups.concat()), |_| Ok(cuts)).await
+    inject(cluster, &text, |_| Ok(cuts)).await
 }
 
 /// Gives each node that `words` name the fault that `fault_of` derives from its id and the active faults.
@@ -213,17 +213,16 @@ async fn inject_in_each(
 ) -> Result<(), Failure> {
     let ids = nodes(cluster, verb, words).await?;
     let text = format!("{verb} {} {amount}", join_ids(&ids));
-    inject(cluster, text.trim_end(), &ids, |active| ids.iter().map(|id| fault_of(*id, active)).collect()).await
+    inject(cluster, text.trim_end(), |active| ids.iter().map(|id| fault_of(*id, active)).collect()).await
 }
 
 async fn inject(
     cluster: &ClusterDir,
     text: &str,
-    ids: &[u64],
     new_faults: impl FnOnce(&Faults) -> Result<Vec<Fault>, Failure>,
 ) -> Result<(), Failure> {
     let add = |active: &Faults| Ok(active.list().iter().cloned().chain(new_faults(active)?).collect());
-    print_faults(&cluster.change_faults(text, ids, add).await?);
+    print_faults(&cluster.change_faults(text, add).await?);
     Ok(())
 }
 

@@ -4,11 +4,13 @@
 //! | --- | --- |
 //! | `nodes`, `port`, `variables` | Its size, its first port and the nodes' settings ([`settings`]) |
 //! | `faults` | The active faults, one line of JSON each |
-//! | `journal` | The verbs that have taken effect ([`journal`]) |
+//! | `journal` | The changes that verbs have made ([`journal`]) |
+//! | `exits`, `node-N.started` | The exits that no verb has requested, and which nodes should be running ([`exits`]) |
 //! | `lock` | Nothing. A verb that changes anything holds a lock on this file until the change is in effect |
 //! | `node-N`, `node-N.log`, `node-N.pid` | A node's data, log and process id ([`pid_files`]) |
 //! | `node-N.faults` | The faults that this node enforces ([`node_faults`]) |
 
+mod exits;
 mod journal;
 mod leader;
 mod pid_files;
@@ -21,6 +23,7 @@ use std::path::{Path, PathBuf};
 use leasehold_client::ClientOptions;
 use leasehold_command_io::exit::Failure;
 
+pub use self::exits::UnrequestedExit;
 pub use self::journal::JournalEntry;
 use self::settings::Settings;
 use crate::faults::{Faults, node_faults};
@@ -123,16 +126,15 @@ impl ClusterDir {
             ended = active.clone();
             Ok(Faults::default())
         };
-        self.change_faults("heal", &self.ids(), end_all).await?;
+        self.change_faults("heal", end_all).await?;
         Ok(ended)
     }
 
     /// Replaces the active faults with the result of `change`, and returns that once all nodes enforce it. Only then
-    /// does `status` show it. `text` and `ids` are for the journal.
+    /// does `status` show it. `text` is for the journal.
     pub(crate) async fn change_faults(
         &self,
         text: &str,
-        ids: &[u64],
         change: impl FnOnce(&Faults) -> Result<Faults, Failure>,
     ) -> Result<Faults, Failure> {
         let _lock = self.lock().await?;
@@ -161,17 +163,18 @@ impl ClusterDir {
             node_faults::publish(&self.path, &self.addresses(), &active)?;
             return Err(failure);
         }
-        self.record(text, ids)?;
+        self.record_faults(text, &active, &faults)?;
         Ok(faults)
     }
 
-    /// Waits until no other verb changes the cluster. Dropping the file lets the next one in, as does a crash.
+    /// Waits until no other verb changes the cluster, and records the exits since the last one. Dropping the file lets
+    /// the next verb in, as does a crash.
     async fn lock(&self) -> Result<File, Failure> {
         let path = self.path.join("lock");
         let file = File::create(&path).map_err(|error| file_failure(&path, &error))?;
         loop {
             match file.try_lock() {
-                Ok(()) => return Ok(file),
+                Ok(()) => return self.record_exits().map(|()| file),
                 Err(TryLockError::WouldBlock) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(TryLockError::Error(error)) => return Err(file_failure(&path, &error)),
             }

@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use super::ClusterDir;
 use super::settings::{PORT_VARIABLE, Settings, port_from_env};
 use crate::cluster::peer_list;
-use crate::faults::{DiskFault, join_ids, node_faults};
+use crate::faults::node_faults;
 use crate::files::{self, failure, file_failure};
 use crate::node::LocalNode;
 use crate::process::{NodeProcess, POLL_INTERVAL, State};
@@ -60,7 +60,7 @@ impl ClusterDir {
             self.apply_env_variables()?;
             self.start(&down).await?;
         }
-        self.record("up", &self.ids())
+        self.record("up", &down)
     }
 
     /// Stops these nodes if they are running, and starts them with this process's settings.
@@ -68,9 +68,11 @@ impl ClusterDir {
         let _lock = self.lock().await?;
         self.reload_settings()?;
         self.apply_env_variables()?;
+        let (down, alive): (Vec<_>, Vec<_>) = ids.iter().partition(|id| self.state(**id) == State::Exited);
         self.terminate(ids).await?;
         self.start(ids).await?;
-        self.record_for("restart", ids)
+        self.record("up", &down)?;
+        self.record("restart", &alive)
     }
 
     /// Resumes the frozen nodes, and starts those that are down.
@@ -87,42 +89,46 @@ impl ClusterDir {
             return Ok(());
         }
         current.start(&down).await?;
-        self.record_for("restart", &down)
+        self.record("up", &down)
     }
 
     pub(crate) async fn down(&self) -> Result<(), Failure> {
         let _lock = self.lock().await?;
+        let alive = self.ids_not_in(State::Exited, &self.ids());
         self.terminate(&self.ids()).await?;
-        self.record("down", &self.ids())
+        self.record("down", &alive)
     }
 
     pub(crate) async fn kill(&self, ids: &[u64]) -> Result<(), Failure> {
         let _lock = self.lock().await?;
-        signal_all(&self.running(ids)?, Signal::KILL, State::Exited).await?;
-        self.forget_pids(ids);
-        self.record_for("kill", ids)
+        self.running(ids)?;
+        self.crash(ids).await?;
+        self.record("kill", ids)
     }
 
     pub(crate) async fn wipe(&self, ids: &[u64]) -> Result<(), Failure> {
         let _lock = self.lock().await?;
-        signal_all(&self.processes(ids), Signal::KILL, State::Exited).await?;
-        self.forget_pids(ids);
+        let has_anything_to_lose = |id: &u64| self.state(*id) != State::Exited || self.node_path(*id, "").exists();
+        let affected: Vec<_> = ids.iter().copied().filter(has_anything_to_lose).collect();
+        self.crash(ids).await?;
         for dir in ids.iter().map(|id| self.node_path(*id, "")).filter(|dir| dir.exists()) {
             fs::remove_dir_all(&dir).map_err(|error| file_failure(&dir, &error))?;
         }
-        self.record_for("wipe", ids)
+        self.record("wipe", &affected)
     }
 
     pub(crate) async fn freeze(&self, ids: &[u64]) -> Result<(), Failure> {
         let _lock = self.lock().await?;
+        let affected = self.ids_not_in(State::Frozen, ids);
         signal_all(&self.running(ids)?, Signal::STOP, State::Frozen).await?;
-        self.record_for("stop", ids)
+        self.record("stop", &affected)
     }
 
     pub(crate) async fn resume(&self, ids: &[u64]) -> Result<(), Failure> {
         let _lock = self.lock().await?;
+        let affected = self.ids_not_in(State::Running, ids);
         signal_all(&self.running(ids)?, Signal::CONT, State::Running).await?;
-        self.record_for("cont", ids)
+        self.record("cont", &affected)
     }
 
     pub(crate) fn state(&self, id: u64) -> State {
@@ -146,7 +152,7 @@ impl ClusterDir {
     /// Fails if this node has exited although its disk has space, and nobody has stopped it.
     pub(super) fn ensure_no_crash(&self, id: u64) -> Result<(), Failure> {
         let has_crashed = self.state(id) == State::Exited && self.has_pid_file(id);
-        if !has_crashed || self.faults()?.disk(id) == Some(DiskFault::Full) {
+        if !has_crashed || self.has_hit_full_disk(id) {
             return Ok(());
         }
         let log = self.node_path(id, ".log");
@@ -170,7 +176,7 @@ impl ClusterDir {
         ids.iter().map(prepare).collect()
     }
 
-    fn node_path(&self, id: u64, extension: &str) -> PathBuf {
+    pub(super) fn node_path(&self, id: u64, extension: &str) -> PathBuf {
         self.path.join(format!("node-{id}{extension}"))
     }
 
@@ -183,8 +189,8 @@ impl ClusterDir {
         ids.iter().map(|id| self.process(*id).ok_or_else(|| failure(format!("node {id} is not running")))).collect()
     }
 
-    fn record_for(&self, verb: &str, ids: &[u64]) -> Result<(), Failure> {
-        self.record(&format!("{verb} {}", join_ids(ids)), ids)
+    fn ids_not_in(&self, state: State, ids: &[u64]) -> Vec<u64> {
+        ids.iter().copied().filter(|id| self.state(*id) != state).collect()
     }
 
     /// Reads the settings again, because another verb may have held the lock.
@@ -202,15 +208,21 @@ impl ClusterDir {
 
     /// Stops all at once, because a node that waits for the others must not hold this up.
     async fn terminate(&self, ids: &[u64]) -> Result<(), Failure> {
+        self.expect_exits(ids)?;
         let processes = self.processes(ids);
         for process in &processes {
             process.signal(Signal::TERM);
             process.signal(Signal::CONT);
         }
         let exits = processes.iter().map(|process| process.wait_until(|state| state == State::Exited));
-        if timeout(GRACE_PERIOD, join_all(exits)).await.is_err() {
-            signal_all(&self.processes(ids), Signal::KILL, State::Exited).await?;
-        }
+        let _may_time_out = timeout(GRACE_PERIOD, join_all(exits)).await;
+        self.crash(ids).await
+    }
+
+    /// Kills those of these nodes that have a process.
+    async fn crash(&self, ids: &[u64]) -> Result<(), Failure> {
+        self.expect_exits(ids)?;
+        signal_all(&self.processes(ids), Signal::KILL, State::Exited).await?;
         self.forget_pids(ids);
         Ok(())
     }
@@ -244,8 +256,10 @@ impl ClusterDir {
         // resumes that orphaned group. A session prevents both, and only the node itself can start one.
         command.arg(DETACH_FLAG);
         self.settings.apply_to_node(&mut command);
+        files::remove(&node_faults::full_disk_path(&node_faults::path(&self.path, node.id)))?;
         let mut child = command.spawn().map_err(|error| cannot_run(&node.program, &error))?;
         self.save_pid(node.id, child.id())?;
+        self.expect_to_run(node.id)?;
         let process = NodeProcess::of_child(&child);
         // This process may outlive the node.
         std::thread::spawn(move || child.wait());

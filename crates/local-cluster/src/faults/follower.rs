@@ -9,7 +9,7 @@ use std::{fs, io, mem, thread};
 use leasehold_platform::net::{Dialer, Gate};
 use parking_lot::Mutex;
 
-use super::node_faults::{NodeFaults, ack_path};
+use super::node_faults::{NodeFaults, ack_path, full_disk_path};
 use super::{DiskFault, links};
 use crate::files;
 
@@ -56,8 +56,14 @@ impl FaultFollower {
         Gate::new(move |context| follower.poll_clients(context))
     }
 
+    /// Returns the fault that the caller must apply to its next sync.
     pub fn disk(&self) -> Option<DiskFault> {
-        self.read(|faults| faults.disk)
+        let fault = self.read(|faults| faults.disk);
+        if fault == Some(DiskFault::Full) {
+            // Without this file, the launcher reports the exit that follows as a crash.
+            let _best_effort = fs::write(full_disk_path(&self.0.file), "");
+        }
+        fault
     }
 
     /// Returns the number of seconds by which the wall clock is ahead.

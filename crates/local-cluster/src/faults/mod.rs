@@ -133,6 +133,14 @@ impl FromIterator<Fault> for Faults {
 }
 
 impl Fault {
+    pub(crate) fn nodes(&self) -> Vec<u64> {
+        match self {
+            Self::Isolate { nodes, .. } => nodes.clone(),
+            Self::Cut { from, to, .. } => vec![*from, *to],
+            Self::Delay(node, _) | Self::Flaky(node) | Self::Disk(node, _) | Self::Clock(node, _) => vec![*node],
+        }
+    }
+
     fn replaces(&self, earlier: &Self) -> bool {
         match (self, earlier) {
             // Isolating a node once more must not let its clients back in.

@@ -68,9 +68,12 @@ pub(crate) fn path(dir: &Path, id: u64) -> PathBuf {
 }
 
 pub(super) fn ack_path(file: &Path) -> PathBuf {
-    let mut path = file.as_os_str().to_owned();
-    path.push(".ack");
-    path.into()
+    file.with_added_extension("ack")
+}
+
+/// Returns the file that a node creates before it fails a sync because of [`DiskFault::Full`].
+pub(crate) fn full_disk_path(file: &Path) -> PathBuf {
+    file.with_added_extension("full")
 }
 
 /// Writes the file of each node of the cluster in `dir`. `nodes` is sorted by id, from 1.

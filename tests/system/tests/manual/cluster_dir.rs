@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use leasehold_local_cluster::ClusterDir;
 use leasehold_testkit::workspace_root;
-use rustix::process::{Pid, getsid};
+use rustix::process::{Pid, Signal, getsid, kill_process};
 
 use crate::cluster_faults::{await_all_nodes, ensure_cut_off, ensure_fails, new_token};
 use crate::cluster_script::ClusterScript;
@@ -147,7 +147,64 @@ async fn concurrent_verbs_all_take_effect_and_are_recorded() -> Result<()> {
     let cluster = ClusterDir::open(&script.dir.path().join("c")).unwrap();
     cluster.recover().await.unwrap();
     let texts: Vec<_> = cluster.journal().unwrap().into_iter().map(|entry| entry.text).collect();
-    let expected = [&["up"][..], &["clock 3 -1s"; 20], &["kill 1", "stop 2", "heal", "cont 2", "restart 1"]].concat();
+    let expected = [&["up 1,2,3"][..], &["clock 3 -1s"; 20], &["kill 1", "stop 2", "heal", "cont 2", "up 1"]].concat();
     ensure!(texts == expected, "{texts:?}");
     await_all_nodes(&script)
+}
+
+#[test]
+fn journal_has_only_the_changes() -> Result<()> {
+    let script = ClusterScript::new()?;
+    let verbs = "up; up; heal; delay 1 0; disk 1 0; clock 1 0s; cont 1; delay 1 1ms; delay 1,2 1ms; delay 2,3 0; heal; \
+        stop 1; stop 1,2; wipe 3; wipe 3; cont 1,2; restart 2,3; kill 1; down; down";
+    verbs.split("; ").try_for_each(|line| script.run_ok(&line.split(' ').collect::<Vec<_>>()).map(drop))?;
+    let journal = ClusterDir::open(&script.dir.path().join("c")).unwrap().journal().unwrap();
+    let changes: Vec<_> = journal.iter().map(|entry| format!("{} {:?}", entry.verb, entry.nodes)).collect();
+    let expected = "up [1, 2, 3]; delay [1]; delay [2]; heal [2]; heal [1]; stop [1]; stop [2]; wipe [3]; cont [1, 2]; \
+        up [3]; restart [2]; kill [1]; down [2, 3]";
+    assert_eq!(changes.join("; "), expected);
+    ensure!(journal[3].heals("delay") && !journal[3].heals("isolate") && journal[4].heals("isolate"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn exits_that_no_verb_requested_are_reported_once() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up"])?;
+    let cluster = ClusterDir::open(&script.dir.path().join("c")).unwrap();
+    let exits = async || {
+        let exits = cluster.unrequested_exits().await.unwrap();
+        assert!(exits.iter().all(|exit| !exit.log_tail.is_empty()));
+        exits.iter().map(|exit| (exit.node, exit.is_disk_full)).collect::<Vec<_>>()
+    };
+    let await_exit = |node| {
+        let is_down = || {
+            script
+                .run(&["status"])
+                .is_ok_and(|status| String::from_utf8_lossy(&status.stdout).contains(&format!("node {node}: down")))
+        };
+        ensure!((0..600).any(|_| is_down()), "node {node} is still running");
+        Ok(())
+    };
+    let crash = |node| {
+        let pid = fs::read_to_string(cluster.path().join(format!("node-{node}.pid")))?.trim().parse()?;
+        kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL)?;
+        await_exit(node)
+    };
+    for verb in ["kill", "restart", "restart"] {
+        script.run_ok(&[verb, "1"])?;
+    }
+    assert_eq!(exits().await, []);
+    crash(2)?;
+    script.run_ok(&["up"])?;
+    script.run_ok(&["disk", "3", "full"])?;
+    new_token(&script, 1)?;
+    await_exit(3)?;
+    script.run_ok(&["heal"])?;
+    script.run_ok(&["up"])?;
+    crash(3)?;
+    assert_eq!(exits().await, [(2, false), (3, true), (3, false)]);
+    script.run_ok(&["down"])?;
+    assert_eq!(exits().await.len(), 3);
+    Ok(())
 }
