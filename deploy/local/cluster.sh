@@ -8,5 +8,5 @@ export LEASEHOLD_LOCAL_DIR=${LEASEHOLD_LOCAL_DIR:-$(default_dir)}
 
 [[ $* != *$'\r' ]] || { echo "cluster.sh: the calling script has Windows line ends: convert it with dos2unix" >&2; exit 64; }
 
-bin=$(binary)
+bin=$(launcher)
 exec "$bin" local-cluster "$@"

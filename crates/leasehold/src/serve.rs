@@ -56,9 +56,6 @@ pub(crate) async fn run(args: ServeArgs) -> Result<Exit, Failure> {
             return Err(Failure::internal("the parent process has exited"));
         }
     }
-    if args.flags.detach {
-        rustix::process::setsid().map_err(|error| Failure::internal(format!("cannot start a session: {error}")))?;
-    }
     let mut settings = Settings::load(args).map_err(|error| Failure::usage(error.to_string()))?;
     let tls = settings.frontend.security.as_ref().map(|security| &security.tls);
     let certificate_error = tls.and_then(|tls| tls.check_certificate().err()).map(|why| format!("tls-cert: {why}"));

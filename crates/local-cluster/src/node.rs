@@ -17,8 +17,6 @@ use crate::faults::node_faults;
 
 /// The flag of `serve` that takes the pid of this process, and kills the node when this process exits.
 pub(crate) const END_WITH_PARENT_FLAG: &str = "--end-with-parent";
-pub(crate) const DATA_DIR_FLAG: &str = "--data-dir";
-pub(crate) const LISTEN_FLAG: &str = "--listen";
 /// The only `LEASEHOLD_*` variables that a node inherits. The others configure the user's real nodes.
 const INHERITED_VARIABLES: [&str; 2] = ["LEASEHOLD_LOG", "LEASEHOLD_FAILPOINTS"];
 const FIVE_DIGIT_PORTS: RangeInclusive<u16> = 10_000..=u16::MAX;
@@ -167,8 +165,8 @@ impl LocalNode {
             command.env_remove(name);
         }
         let NodeAddresses { client, peer, http, redis } = &self.addresses;
-        command.args(["serve", "--node-id", &self.id.to_string(), DATA_DIR_FLAG]).arg(&self.data_dir);
-        command.args([LISTEN_FLAG, client, "--peer-listen", peer, "--http-listen", http]);
+        command.args(["serve", "--node-id", &self.id.to_string(), "--data-dir"]).arg(&self.data_dir);
+        command.args(["--listen", client, "--peer-listen", peer, "--http-listen", http]);
         command.args(redis.iter().flat_map(|redis| ["--redis-listen", redis]));
         // As a variable, so that `flags` can override it.
         command.env("LEASEHOLD_BOOTSTRAP", "true");
@@ -180,6 +178,7 @@ impl LocalNode {
         }
         self.unblock_ports();
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
+        os::withhold_descriptors(&mut command);
         Ok(command)
     }
 

@@ -1,6 +1,6 @@
 //! Observes and signals the process of a node, which need not be a child of this one.
 
-use std::ffi::OsString;
+use std::path::Path;
 use std::process::Child;
 use std::time::Duration;
 
@@ -23,6 +23,10 @@ impl NodeProcess {
         Self(Pid::from_child(child))
     }
 
+    pub(crate) fn holder_of(pid_file: &Path) -> Option<Self> {
+        os::pid_file_holder(pid_file).map(Self)
+    }
+
     pub(crate) fn pid(self) -> i32 {
         self.0.as_raw_pid()
     }
@@ -40,10 +44,5 @@ impl NodeProcess {
     pub(crate) fn signal(self, signal: Signal) {
         // Callers wait for the effect, which also shows whether the process has exited.
         let _ = kill_process(self.0, signal);
-    }
-
-    /// Returns the argument that follows `flag`. The launcher passes each flag and its value as two arguments.
-    pub(crate) fn flag_value(self, flag: &str) -> Option<OsString> {
-        os::arguments_of(self.0)?.into_iter().skip_while(|argument| argument != flag).nth(1)
     }
 }

@@ -82,7 +82,7 @@ Environment:
   LEASEHOLD_LOCAL_DIR    the cluster's directory (default: .leasehold-local in a checkout, or in ~)
   LEASEHOLD_LOCAL_PORT   first port (default: 7400): node i has this + 10 * (i - 1) for clients, the
                          next for peers, the next for HTTP, and the next for Redis
-  LEASEHOLD_BIN          the binary (default: the package's, or the checkout's newest build)
+  LEASEHOLD_BIN          the nodes' binary (default: the package's, or the checkout's newest build)
   LEASEHOLD_CONFIG       a config file for every node
   LEASEHOLD_SECRET_FILE  the secret that encrypts the cluster, made if there is no such file
 

@@ -13,6 +13,7 @@ use rustix::process::{Pid, Signal};
 pub mod memory;
 mod pipe_transfer;
 mod signals;
+mod spawn;
 #[cfg_attr(all(target_os = "linux", not(feature = "posix-fallbacks")), path = "linux/mod.rs")]
 #[cfg_attr(any(not(target_os = "linux"), feature = "posix-fallbacks"), path = "posix/mod.rs")]
 mod system;
@@ -20,9 +21,10 @@ pub mod systemd;
 
 pub use pipe_transfer::{offer_pipes, receive_pipes};
 pub use signals::{CAN_SHARE_PORTS, NONSTANDARD_SIGNALS, disable_core_dump, ignored_signal_mask};
+pub use spawn::{pid_file_holder, spawn_daemon, withhold_descriptors};
 use system::abstract_address;
 pub use system::{
-    Process, arguments_of, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,
+    Process, become_subreaper, can_adopt_orphans, connection_owner, current_exe, die_with_parent,
     exec_ignoring_sigpipe, ignored_signals, kill_group_on_peer_close, parent_of, pending_signals, process_table,
     run_state, set_parent_death_signal, shares_control_group, start_notify_relay,
 };

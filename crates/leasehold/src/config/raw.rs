@@ -120,10 +120,6 @@ pub(crate) struct RawSettings {
     #[arg(long, hide = true, value_name = "PID", num_args = 0..=1)]
     #[serde(skip)]
     pub(crate) end_with_parent: Option<Option<i32>>,
-    /// Start a new session, so that neither the terminal nor the exit of the parent sends this node a signal
-    #[arg(long, hide = true)]
-    #[serde(skip)]
-    pub(crate) detach: bool,
     /// File that controls the clock, for tests only: see `Clock::from_control_file`
     #[arg(long, value_name = "FILE", hide = true)]
     #[serde(skip)]

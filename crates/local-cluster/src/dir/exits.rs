@@ -45,7 +45,7 @@ impl ClusterDir {
     /// The caller must hold the lock.
     pub(super) fn record_exits(&self) -> Result<(), Failure> {
         for node in self.ids() {
-            if self.node_path(node, ".started").exists() && self.state(node) == State::Exited {
+            if self.start_dir(node)?.is_some() && self.state(node) == State::Exited {
                 let (is_disk_full, log_tail) = (self.has_hit_full_disk(node), self.log_tail(node, LOG_LINES)?);
                 let exit = UnrequestedExit { node, at: now(), is_disk_full, log_tail };
                 files::append_json_line(&self.path.join("exits"), &exit)?;
@@ -57,7 +57,12 @@ impl ClusterDir {
 
     /// Makes the next exit of this node count as unrequested. Call it when the node starts.
     pub(super) fn expect_to_run(&self, id: u64) -> Result<(), Failure> {
-        files::replace(&self.node_path(id, ".started"), "")
+        files::replace(&self.node_path(id, ".started"), &self.path.to_string_lossy())
+    }
+
+    /// Returns the path that this directory had when it started the node, or `None` if the node need not be running.
+    pub(super) fn start_dir(&self, id: u64) -> Result<Option<String>, Failure> {
+        files::read(&self.node_path(id, ".started"))
     }
 
     /// Call this before the signal is sent, because the verb may itself be killed while it waits for the nodes.

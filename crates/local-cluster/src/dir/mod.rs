@@ -140,16 +140,16 @@ impl ClusterDir {
         let _lock = self.lock().await?;
         let active = self.faults()?;
         let faults = change(&active)?;
-        let processes: Vec<_> = self.ids().into_iter().filter_map(|id| Some((id, self.process(id)?))).collect();
-        // A node reads its faults from the path that it was started with.
-        let (followers, moved): (Vec<_>, Vec<_>) = processes.into_iter().partition(|(id, process)| {
-            process.flag_value(node_faults::FLAG) == Some(node_faults::path(&self.path, *id).into_os_string())
-        });
-        let moved = moved.into_iter().find(|(id, _)| self.state(*id) != State::Exited);
-        if let Some((id, _)) = moved.filter(|_| faults != active) {
-            return Err(failure(format!(
-                "node {id} would ignore this, because its directory was moved; run: cluster.sh restart {id}"
-            )));
+        let mut followers = Vec::new();
+        for (id, process) in self.ids().into_iter().filter_map(|id| Some((id, self.process(id)?))) {
+            // A node reads its faults from the path that it was started with.
+            if self.start_dir(id)?.is_none_or(|dir| dir == self.path.to_string_lossy()) {
+                followers.push((id, process));
+            } else if faults != active {
+                return Err(failure(format!(
+                    "node {id} would ignore this, because its directory was moved; run: cluster.sh restart {id}"
+                )));
+            }
         }
         let enforce = async {
             node_faults::publish(&self.path, &self.addresses(), &faults)?;
@@ -174,11 +174,14 @@ impl ClusterDir {
         let file = File::create(&path).map_err(|error| file_failure(&path, &error))?;
         loop {
             match file.try_lock() {
-                Ok(()) => return self.record_exits().map(|()| file),
+                Ok(()) => break,
                 Err(TryLockError::WouldBlock) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(TryLockError::Error(error)) => return Err(file_failure(&path, &error)),
             }
         }
+        self.ensure_no_foreign_nodes()?;
+        self.record_exits()?;
+        Ok(file)
     }
 }
 

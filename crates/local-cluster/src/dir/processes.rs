@@ -7,6 +7,7 @@ use std::{fs, io};
 use futures_util::future::join_all;
 use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output::print_notice;
+use leasehold_os as os;
 use leasehold_platform::net::Dialer;
 use rustix::process::Signal;
 use tokio::time::{sleep, timeout};
@@ -20,8 +21,6 @@ use crate::node::LocalNode;
 use crate::process::{NodeProcess, POLL_INTERVAL, State};
 use crate::variables::LocalSecret;
 
-/// The flag of `serve` that starts a session.
-const DETACH_FLAG: &str = "--detach";
 /// How long a node has between SIGTERM and SIGKILL.
 const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// How long a new process may take to listen, or a signal to take effect.
@@ -151,7 +150,7 @@ impl ClusterDir {
 
     /// Fails if this node has exited although its disk has space, and nobody has stopped it.
     pub(super) fn ensure_no_crash(&self, id: u64) -> Result<(), Failure> {
-        let has_crashed = self.state(id) == State::Exited && self.has_pid_file(id);
+        let has_crashed = self.state(id) == State::Exited && self.pid_file(id).exists();
         if !has_crashed || self.has_hit_full_disk(id) {
             return Ok(());
         }
@@ -223,8 +222,7 @@ impl ClusterDir {
     async fn crash(&self, ids: &[u64]) -> Result<(), Failure> {
         self.expect_exits(ids)?;
         signal_all(&self.processes(ids), Signal::KILL, State::Exited).await?;
-        self.forget_pids(ids);
-        Ok(())
+        self.forget_pids(ids)
     }
 
     /// Starts nodes that are down, and waits until they listen.
@@ -252,13 +250,14 @@ impl ClusterDir {
     /// Starts a process that outlives this one, and writes its pid file.
     fn spawn(&self, node: &mut LocalNode) -> Result<NodeProcess, Failure> {
         let mut command = node.command().map_err(|error| cannot_run(&node.program, &error))?;
-        // A process group keeps Ctrl-C from the node. But if the node is frozen when this process exits, the kernel
-        // resumes that orphaned group. A session prevents both, and only the node itself can start one.
-        command.arg(DETACH_FLAG);
         self.settings.apply_to_node(&mut command);
         files::remove(&node_faults::full_disk_path(&node_faults::path(&self.path, node.id)))?;
-        let mut child = command.spawn().map_err(|error| cannot_run(&node.program, &error))?;
-        self.save_pid(node.id, child.id())?;
+        // A process group would keep Ctrl-C from the node. But if the node is frozen when this process exits, the kernel
+        // resumes that orphaned group. The session of a daemon prevents both.
+        let pid_file = self.pid_file(node.id);
+        let mut child = os::spawn_daemon(command, &pid_file).map_err(|error| cannot_run(&node.program, &error))?;
+        // In place, because a new file would not have the lock.
+        fs::write(&pid_file, format!("{}\n", child.id())).map_err(|error| file_failure(&pid_file, &error))?;
         self.expect_to_run(node.id)?;
         let process = NodeProcess::of_child(&child);
         // This process may outlive the node.

@@ -1,6 +1,6 @@
 //! Makes the kernel kill a process group when a socket's peer is closed, through signal-driven I/O.
 //!
-//! This is the only `unsafe` code in the workspace: neither rustix nor nix wraps `F_SETOWN` and `F_SETSIG`.
+//! This needs `unsafe` code: neither rustix nor nix wraps `F_SETOWN` and `F_SETSIG`.
 
 use std::io;
 use std::os::fd::{AsRawFd as _, BorrowedFd};

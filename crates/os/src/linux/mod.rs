@@ -22,7 +22,7 @@ mod sockets;
 pub use kill_on_close::kill_group_on_peer_close;
 pub use notify::start_relay as start_notify_relay;
 pub use processes::{
-    Process, arguments_of, ignored_signals, parent_of, pending_signals, process_table, run_state, shares_control_group,
+    Process, ignored_signals, parent_of, pending_signals, process_table, run_state, shares_control_group,
 };
 pub use sockets::connection_owner;
 

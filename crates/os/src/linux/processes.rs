@@ -4,7 +4,6 @@
 //! procfs fails to parse a `status` file that is not UTF-8.
 
 use std::collections::HashSet;
-use std::ffi::OsString;
 use std::io;
 
 use procfs::process::{Process as ProcessDir, Stat};
@@ -108,12 +107,6 @@ pub fn run_state(pid: Pid) -> RunState {
     } else {
         RunState::Running
     }
-}
-
-/// Returns the arguments of a process, starting with its program, or `None` if they cannot be read.
-pub fn arguments_of(pid: Pid) -> Option<Vec<OsString>> {
-    let arguments = ProcessDir::new(pid.as_raw_pid()).and_then(|process| process.cmdline()).ok()?;
-    Some(arguments.into_iter().map(OsString::from).collect())
 }
 
 /// Returns the signals that a process has received, but has blocked or not yet handled. Its name must be UTF-8.

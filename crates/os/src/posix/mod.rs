@@ -16,7 +16,7 @@ mod processes;
 pub use std::env::current_exe;
 
 pub use processes::{
-    Process, arguments_of, ignored_signals, parent_of, pending_signals, process_table, run_state, shares_control_group,
+    Process, ignored_signals, parent_of, pending_signals, process_table, run_state, shares_control_group,
 };
 
 const PARENT_POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,11 +1,10 @@
 //! Reads the process table with sysinfo.
 
-use std::ffi::OsString;
 use std::io;
 
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, getpid, kill_process};
-use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System, UpdateKind};
+use sysinfo::{ProcessRefreshKind, ProcessStatus, ProcessesToUpdate, System};
 
 use crate::{ProcessEntry, RunState, SignalMask};
 
@@ -55,15 +54,6 @@ pub fn run_state(pid: Pid) -> RunState {
         Some(ProcessStatus::Stop) => RunState::Frozen,
         Some(_) => RunState::Running,
     }
-}
-
-/// Returns the arguments of a process, starting with its program, or `None` if they cannot be read.
-pub fn arguments_of(pid: Pid) -> Option<Vec<OsString>> {
-    let pid = to_sysinfo(pid);
-    let mut system = System::new().ok()?;
-    let fields = ProcessRefreshKind::nothing().without_tasks().with_cmd(UpdateKind::Always);
-    system.refresh_processes_specifics(ProcessesToUpdate::Some(&[pid]), false, fields);
-    Some(system.process(pid)?.cmd().to_vec())
 }
 
 /// Returns `None`: POSIX cannot read the signals of another process.

@@ -2,14 +2,15 @@
 
 use std::fs;
 use std::net::TcpStream;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
 use leasehold_local_cluster::ClusterDir;
+use leasehold_testkit::cluster::eventually;
 use leasehold_testkit::workspace_root;
 use rustix::process::{Pid, Signal, getsid, kill_process};
 
-use crate::cluster_faults::{await_all_nodes, ensure_cut_off, ensure_fails, new_token};
+use crate::cluster_faults::{CONDITION_TIMEOUT, await_all_nodes, ensure_cut_off, ensure_fails, new_token};
 use crate::cluster_script::ClusterScript;
 
 /// Runs a verb in a terminal that knows only the directory, under this name.
@@ -87,6 +88,9 @@ fn moved_directory_keeps_its_nodes_but_a_copy_has_none() -> Result<()> {
     let [dir, copy, moved] = ["c", "copy", "moved"].map(|name| script.dir.path().join(name));
     fs::create_dir(&copy)?;
     ["nodes", "port", "node-1.pid"].iter().try_for_each(|name| fs::copy(dir.join(name), copy.join(name)).map(drop))?;
+    let in_copy = run_elsewhere(&script, "copy", "down");
+    ensure!(in_copy.is_err_and(|error| error.to_string().contains("if this directory is a copy, delete that file")));
+    fs::remove_file(copy.join("node-1.pid"))?;
     run_elsewhere(&script, "copy", "down")?;
     TcpStream::connect(script.client_address(1))?;
     fs::rename(&dir, &moved)?;
@@ -94,6 +98,20 @@ fn moved_directory_keeps_its_nodes_but_a_copy_has_none() -> Result<()> {
     run_elsewhere(&script, "moved", "down")?;
     ensure!(TcpStream::connect(script.client_address(1)).is_err());
     ensure!(fault.is_err_and(|error| error.to_string().contains("its directory was moved")));
+    Ok(())
+}
+
+#[test]
+fn process_that_reuses_the_pid_of_a_node_is_not_signaled() -> Result<()> {
+    let script = ClusterScript::new()?;
+    script.run_ok(&["up", "1"])?;
+    script.run_ok(&["kill", "1"])?;
+    let mut other = Command::new("cat").stdin(Stdio::piped()).spawn()?;
+    fs::write(script.dir.path().join("c/node-1.pid"), other.id().to_string())?;
+    ensure_fails(&script, "kill 1", 1, "node 1 is not running")?;
+    script.run_ok(&["wipe", "1"])?;
+    // This closes its input, which ends it.
+    ensure!(other.wait()?.success());
     Ok(())
 }
 
@@ -177,32 +195,28 @@ async fn exits_that_no_verb_requested_are_reported_once() -> Result<()> {
         assert!(exits.iter().all(|exit| !exit.log_tail.is_empty()));
         exits.iter().map(|exit| (exit.node, exit.is_disk_full)).collect::<Vec<_>>()
     };
-    let await_exit = |node| {
-        let is_down = || {
-            script
-                .run(&["status"])
-                .is_ok_and(|status| String::from_utf8_lossy(&status.stdout).contains(&format!("node {node}: down")))
-        };
-        ensure!((0..600).any(|_| is_down()), "node {node} is still running");
-        Ok(())
+    let await_exit = async |node| {
+        let line = format!("node {node}: down");
+        let is_down = || async { String::from_utf8_lossy(&script.run(&["status"]).ok()?.stdout).find(&line) };
+        eventually(CONDITION_TIMEOUT, &line, is_down).await
     };
-    let crash = |node| {
+    let crash = async |node| {
         let pid = fs::read_to_string(cluster.path().join(format!("node-{node}.pid")))?.trim().parse()?;
         kill_process(Pid::from_raw(pid).unwrap(), Signal::KILL)?;
-        await_exit(node)
+        await_exit(node).await
     };
     for verb in ["kill", "restart", "restart"] {
         script.run_ok(&[verb, "1"])?;
     }
     assert_eq!(exits().await, []);
-    crash(2)?;
+    crash(2).await?;
     script.run_ok(&["up"])?;
     script.run_ok(&["disk", "3", "full"])?;
     new_token(&script, 1)?;
-    await_exit(3)?;
+    await_exit(3).await?;
     script.run_ok(&["heal"])?;
     script.run_ok(&["up"])?;
-    crash(3)?;
+    crash(3).await?;
     assert_eq!(exits().await, [(2, false), (3, true), (3, false)]);
     script.run_ok(&["down"])?;
     assert_eq!(exits().await.len(), 3);

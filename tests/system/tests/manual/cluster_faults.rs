@@ -13,7 +13,7 @@ use crate::cluster_script::ClusterScript;
 
 const EXIT_USAGE: i32 = 64;
 const EXIT_UNAVAILABLE: i32 = 69;
-const CONDITION_TIMEOUT: Duration = Duration::from_secs(60);
+pub(crate) const CONDITION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Runs the command line against `node` alone.
 fn run_on(script: &ClusterScript, node: u16, line: &str) -> Result<Output> {

@@ -131,7 +131,7 @@ fn up_reports_what_it_waits_for_and_gives_up() -> Result<()> {
     Ok(())
 }
 
-/// On a busy machine, a node's process takes a while to listen, and lacks its command line during its exit.
+/// On a busy machine, a node's process takes a while to listen and to exit.
 #[test]
 fn script_waits_for_node_that_starts_and_exits_slowly() -> Result<()> {
     let mut script = ClusterScript::new()?;
