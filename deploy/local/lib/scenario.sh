@@ -1,5 +1,5 @@
-# What the scenarios share. Sourcing this starts a cluster, which is stopped and deleted when the scenario ends. It has
-# a directory and ports of its own, so a cluster from `cluster.sh up` can keep running.
+# What the scenarios share. Sourcing this starts a cluster, which is stopped and deleted however the scenario ends. It
+# has a directory and ports of its own, so a cluster from `cluster.sh up` can keep running.
 #
 # It removes these options from the start of the scenario's arguments. They may also follow the name of this file:
 #
@@ -10,6 +10,7 @@ set -euo pipefail
 
 local_dir=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
 . "$local_dir/lib/binary.sh"
+. "$local_dir/lib/processes.sh"
 LEASEHOLD_BIN=$(binary)
 # Variables for another cluster must not reach this one.
 for name in $(compgen -e | grep '^LEASEHOLD_' | grep -vxE 'LEASEHOLD_(BIN|LOCAL_PORT|LOG)'); do unset "$name"; done
@@ -33,6 +34,14 @@ all_nodes=$(seq -s ' ' "$nodes")
 
 work=$(mktemp -d "${TMPDIR:-/tmp}/leasehold-scenario.XXXXXX")
 export LEASEHOLD_BIN LEASEHOLD_LOCAL_DIR=$work/cluster LEASEHOLD_LOCAL_PORT=${LEASEHOLD_LOCAL_PORT:-7500}
+
+# watchdog.sh explains this descriptor. A scenario that another one has started already has that one's.
+running_fd=99
+while [ -e "/dev/fd/$running_fd" ]; do running_fd=$((running_fd + 1)); done
+eval "exec $running_fd>\"\$work/running\""
+# Bash 3.2 has no BASHPID. The subshell keeps the watchdog out of this shell's jobs, for which `wait` would wait.
+scenario_pid=$(exec sh -c 'echo $PPID')
+(set -m; bash "$local_dir/lib/watchdog.sh" "$scenario_pid" "$running_fd" <"$work/running" >/dev/null 2>&1 &)
 
 step() { printf '\n== %s\n' "$*"; }
 passed() { printf '\nPASSED: %s\n' "$*"; }
@@ -89,30 +98,21 @@ check() {
     [ "$status" = 0 ] || exit "$status"
 }
 
-# Ends the background jobs of this shell, and the processes that they have started.
-end_jobs() { end_processes $(jobs -p); }
-end_processes() {
-    local pid children
-    for pid; do
-        children=$(pgrep -P "$pid" 2>/dev/null) || true
-        kill "$pid" 2>/dev/null || true
-        end_processes $children
-    done
-}
-
 # Only a broken guarantee exits with 1. Any other error, such as a port that is in use, exits with 2.
 clean_up() {
     local status=$?
     trap '' INT TERM
     end_jobs
     cluster down 2>/dev/null || true
+    rm -f "$work/running"
     [ ! -e "$work/failed" ] || { echo "The data and logs are in $work" >&2; exit 1; }
     rm -rf "$work"
     [ "$status" = 0 ] || [ "$status" = 2 ] || [ "$status" = 64 ] || [ "$status" -gt 128 ] || { echo "The scenario could not be run to its end." >&2; exit 2; }
 }
+# SIGTERM runs this at once. With a trap of its own, it would wait for the current command, which may be a long `check`.
 trap clean_up EXIT
+# Ctrl-C also reaches `check`, which then prints its verdict.
 trap 'exit 130' INT
-trap 'exit 143' TERM
 
 step "Start $nodes nodes"
 cluster up "$nodes" 2>&1 | tee "$work/up" | grep -v '^export '
