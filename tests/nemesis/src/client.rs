@@ -21,7 +21,7 @@ use super::principals;
 
 /// Size of the worker id range reserved for each client. Each restart of its process uses new ids from the range.
 const WORKER_IDS_PER_CLIENT: u32 = 100_000;
-/// Maximum number of workers in a client process.
+/// Maximum number of workers in a client process. The callers of holds and `MutexService` count as one.
 const WORKERS_MAX: u32 = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -33,6 +33,8 @@ pub type PhaseEvent = (u32, Phase);
 pub struct ClientSettings {
     /// Comma-separated client addresses of the nodes.
     pub endpoints: String,
+    /// Their HTTP addresses.
+    pub http_endpoints: String,
     /// Number of workers per client process.
     pub workers: u32,
     /// Number of contended locks.
@@ -122,9 +124,10 @@ impl ClientProcess {
         argv.push("client".to_owned());
         for (name, value) in [
             ("--endpoints", settings.endpoints.clone()),
+            ("--http-endpoints", settings.http_endpoints.clone()),
             ("--journal", journal.display().to_string()),
             ("--first-worker", first_worker.to_string()),
-            ("--workers", settings.workers.min(WORKERS_MAX).to_string()),
+            ("--workers", settings.workers.min(WORKERS_MAX - 1).to_string()),
             ("--locks", settings.locks.to_string()),
             ("--seed", (settings.seed ^ u64::from(first_worker)).to_string()),
         ] {

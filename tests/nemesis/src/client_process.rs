@@ -13,7 +13,7 @@ use leasehold_client::{CancellationToken, Client, ClientOptions};
 use leasehold_testkit::history::Journal;
 use leasehold_testkit::phase::Phase;
 use leasehold_testkit::workload::{
-    WorkloadOptions, is_raw_grpc_client, run_raw_grpc_client, run_worker, spread_over_nodes,
+    WorkloadOptions, is_raw_grpc_client, run_hold_callers, run_raw_grpc_client, run_worker, spread_over_nodes,
 };
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::task::JoinSet;
@@ -34,6 +34,9 @@ pub struct ClientArgs {
     /// Node addresses: HOST:PORT,…
     #[arg(long, value_delimiter = ',')]
     pub endpoints: Vec<String>,
+    /// The HTTP addresses of the same nodes
+    #[arg(long, value_delimiter = ',')]
+    pub http_endpoints: Vec<String>,
     /// File to record the history in; must not exist
     #[arg(long)]
     pub journal: PathBuf,
@@ -64,6 +67,7 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
     let options = WorkloadOptions {
         client_count: args.workers,
         lock_count: args.locks,
+        http_endpoints: args.http_endpoints,
         external_resources: Some(Arc::new(resources)),
         ..WorkloadOptions::new(args.seed)
     };
@@ -91,6 +95,8 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
             client.close();
         });
     }
+    let (number, sink, stop_callers) = (args.first_worker + args.workers, Arc::new(journal), stop.clone());
+    workers.spawn(async move { run_hold_callers(number, &base_options, &options, sink, stop_callers).await });
     tokio::select! {
         () = handle_commands(&tracker) => {}
         () = report_progress(&tracker) => {}

@@ -100,9 +100,11 @@ impl Testbed {
         let nodes = (1..=settings.nodes).map(|id| build_node(id, &target, settings, plan, &disks));
         let nodes: Vec<_> = nodes.collect::<Result<_>>()?;
         let (phase_sender, phase_events) = mpsc::channel(PHASE_EVENTS_MAX);
-        let endpoints: Vec<_> = nodes.iter().map(|node| format!("{}:{CLIENT_PORT}", node_hostname(node.id))).collect();
+        let endpoints =
+            |port| nodes.iter().map(|node| format!("{}:{port}", node_hostname(node.id))).collect::<Vec<_>>().join(",");
         let client_settings = ClientSettings {
-            endpoints: endpoints.join(","),
+            endpoints: endpoints(CLIENT_PORT),
+            http_endpoints: endpoints(HTTP_PORT),
             workers: settings.workers,
             locks: settings.locks,
             seed: settings.seed,

@@ -182,6 +182,7 @@ mod tests {
         let (invoked_at, completed_at) = (Moment(0).plus_ms(from), Some(Moment(0).plus_ms(until)));
         Record {
             worker,
+            api: crate::history::Api::LockService,
             lock: "default/a".into(),
             invoked_at,
             first_sent_at: Some(invoked_at),

@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use super::facts::{Facts, TokenHistory};
 use super::intervals::BusyIntervals;
 use super::report::{Invariant::C3, Report};
+use super::unseen_requests::{self, FOREVER, Remains};
 use crate::clock::Moment;
 use crate::history::{Acquire, Call, Mode, Record, Response};
-
-const FOREVER: Moment = Moment(u64::MAX);
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let busy = busy_intervals(facts);
@@ -34,37 +33,25 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
 
 fn busy_intervals<'a>(facts: &Facts<'a>) -> BTreeMap<&'a str, BusyIntervals> {
     let superseded = superseded_times(facts);
-    let cancelled = facts.cancel_times();
-    // If the client never received the outcome, take the end of the request from the log.
-    let unobserved_end = |acquire: &Acquire| match (&facts.log.request_ends, acquire.request) {
-        (Some(request_ends), Some(request)) => request_ends.get(&request).map(|(end, may_delay)| {
-            // A conversion inherits the lock delay of the grant it replaces.
-            let delays = *may_delay && (acquire.lock_delay_ms > 0 || acquire.replaces.is_some());
-            if delays || acquire.min_hold_ms > 0 { FOREVER } else { *end }
-        }),
-        // Without the log, a completed cancel marks the end of the request, except in two cases. A cancel does not undo
-        // a conversion that was already granted. And if the lease expired before the cancel, its lock delay and
-        // minimum hold still apply.
-        _ if acquire.replaces.is_some() || acquire.may_block_after_end() => Some(FOREVER),
-        (_, request) => request.and_then(|request| cancelled.get(&request).copied()).or(Some(FOREVER)),
-    };
     let mut busy: BTreeMap<&str, Vec<(Moment, Moment)>> = BTreeMap::new();
     for record in facts.records {
         let Call::Acquire(acquire) = &record.call else { continue };
-        let end = match &record.response {
-            Response::Granted { token, .. } => {
+        let busy = busy.entry(&record.lock).or_default();
+        match (&record.response, Remains::of(record, acquire), facts.log.request_ends.as_ref().zip(acquire.request)) {
+            (Response::Granted { token, .. }, ..) => {
                 let ended = facts.tokens.get(token).map_or(FOREVER, |history| observed_end_bound(facts, history));
                 let ended = if acquire.may_block_after_end() { FOREVER } else { ended };
-                Some(ended.min(superseded.get(token).copied().unwrap_or(FOREVER)))
+                busy.push((record.invoked_at, ended.min(superseded.get(token).copied().unwrap_or(FOREVER))));
             }
-            // One attempt failed, but another may still be waiting for the lock or holding it.
-            Response::Failed { .. } if acquire.attempts > 1 => unobserved_end(acquire),
-            Response::Held | Response::Failed { .. } if acquire.wait_ms.is_none() => None,
-            Response::WaitEnded | Response::Deadlock | Response::Failed { .. } => record.completed_at,
-            _ => unobserved_end(acquire),
-        };
-        if let Some(end) = end {
-            busy.entry(&record.lock).or_default().push((record.invoked_at, end));
+            // The client never received the outcome, but the log has the end of the request.
+            (_, Remains::Undecided, Some((request_ends, request))) => {
+                busy.extend(request_ends.get(&request).map(|(end, may_delay)| {
+                    // A conversion inherits the lock delay of the grant it replaces.
+                    let delays = *may_delay && (acquire.lock_delay_ms > 0 || acquire.replaces.is_some());
+                    (record.invoked_at, if delays || acquire.min_hold_ms > 0 { FOREVER } else { *end })
+                }));
+            }
+            _ => busy.extend(unseen_requests::intervals(facts, record, acquire)),
         }
     }
     for grant in facts.unrecorded_grants {

@@ -34,7 +34,7 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         while let Some((_, write)) = writes.next_if(|(done, _)| *done < read.invoked_at) {
             completed.add(facts, write);
         }
-        if let Response::Read { revision, holders } = &read.response {
+        if let Response::Read { revision, holders, .. } = &read.response {
             completed.check(facts, report, read, *revision, holders);
         }
     }
@@ -46,7 +46,7 @@ fn check_revisions(facts: &Facts<'_>, reads: &[&Record], report: &mut Report) {
     let mut by_lock_and_revision = Vec::new();
     let mut seen_revisions = BTreeMap::new();
     for read in reads {
-        let Response::Read { revision, holders } = &read.response else { continue };
+        let Response::Read { revision, holders, .. } = &read.response else { continue };
         let lock = &*read.lock;
         by_lock_and_revision.push(((lock, *revision), holders, *read));
         for ObservedHolder { token, .. } in holders {

@@ -5,7 +5,7 @@ use std::mem::discriminant;
 
 use super::{LogEvidence, UnrecordedGrant};
 use crate::clock::Moment;
-use crate::history::{Call, Record, RequestId, Response};
+use crate::history::{Api, Call, Record, RequestId, Response};
 
 /// A history, with lookup indexes.
 pub struct Facts<'a> {
@@ -15,6 +15,8 @@ pub struct Facts<'a> {
     pub tokens: BTreeMap<u64, TokenHistory<'a>>,
     /// Client calls by lease or session id.
     pub leases: BTreeMap<&'a str, LeaseHistory<'a>>,
+    /// The call that ended each request for good: a cancel, or the release of a hold or `Lock`.
+    pub(super) request_endings: BTreeMap<RequestId, &'a Record>,
     pub log: LogEvidence,
 }
 
@@ -80,10 +82,15 @@ pub struct LeaseHistory<'a> {
 /// Returns the minimum lifetime of the lease that this response guarantees, measured from when the call was sent.
 fn guaranteed_ttl_ms(record: &Record) -> Option<u64> {
     match (&record.call, &record.response) {
-        // A grant cannot precede its request, so the full TTL counts from the send even if the response reports less.
-        (Call::Acquire(acquire), Response::Granted { left_ms, .. }) => {
-            Some(if acquire.validity_includes_wait { acquire.ttl_ms.max(*left_ms) } else { acquire.ttl_ms })
-        }
+        (Call::Acquire(acquire), Response::Granted { left_ms, .. }) => Some(match record.api {
+            // A grant cannot precede its request, so the full TTL counts from the send even if the response reports
+            // less.
+            Api::LockService => acquire.ttl_ms,
+            // The reported time includes the wait.
+            Api::MutexService => acquire.ttl_ms.max(*left_ms),
+            // A grant from the queue may last only as long as the wait would have (M95).
+            Api::Hold => *left_ms,
+        }),
         // A retry finds the session already open and does not extend it.
         (Call::OpenSession(open), Response::Opened { left_ms }) => Some(open.ttl_ms.min(*left_ms)),
         (Call::Renew(renew), Response::Renewed { left_ms }) => Some(renew.ttl_ms.max(*left_ms)),
@@ -96,7 +103,8 @@ impl<'a> Facts<'a> {
     #[must_use]
     pub fn new(records: &'a [Record], unrecorded_grants: &'a [UnrecordedGrant]) -> Self {
         let (tokens, leases) = (index_by_token(records), index_by_lease(records));
-        Self { records, unrecorded_grants, tokens, leases, log: LogEvidence::default() }
+        let request_endings = index_request_endings(records, &tokens);
+        Self { records, unrecorded_grants, tokens, leases, request_endings, log: LogEvidence::default() }
     }
 
     /// Returns each token that a client received, in ascending order, with the acquire that returned it.
@@ -124,15 +132,6 @@ impl<'a> Facts<'a> {
     pub(super) fn guarantee_of_grant(&self, history: &TokenHistory<'a>) -> Option<(Moment, &'a Record)> {
         let (.., lease) = history.first_acquire()?.as_grant()?;
         self.leases.get(lease)?.guaranteed_until
-    }
-
-    /// Returns when each request's cancel completed. The request's wait or grant had definitely ended by then.
-    pub(super) fn cancel_times(&self) -> BTreeMap<RequestId, Moment> {
-        let cancel_time = |record: &Record| match (&record.call, &record.response) {
-            (Call::Cancel(request), Response::Cancelled) => Some((*request, record.completed_at?)),
-            _ => None,
-        };
-        self.records.iter().filter_map(cancel_time).collect()
     }
 
     /// Returns the calls that ended a grant or tried to, including force-releases.
@@ -179,6 +178,29 @@ fn index_by_token(records: &[Record]) -> BTreeMap<u64, TokenHistory<'_>> {
         }
     }
     tokens
+}
+
+fn index_request_endings<'a>(
+    records: &'a [Record],
+    tokens: &BTreeMap<u64, TokenHistory<'a>>,
+) -> BTreeMap<RequestId, &'a Record> {
+    let ended_request = |record: &Record| match (&record.call, &record.response) {
+        (Call::Cancel(request), Response::Cancelled) => Some(*request),
+        (Call::Release(release), Response::Released(_)) if record.api != Api::LockService => {
+            tokens[&release.token].first_acquire()?.granted_request()
+        }
+        _ => None,
+    };
+    let mut endings = BTreeMap::new();
+    for record in records {
+        let Some(request) = ended_request(record) else { continue };
+        let ending: &mut &Record = endings.entry(request).or_insert(record);
+        // A cancel of `LockService` ends only the attempts before it, so the last one counts.
+        if (record.completed_at < ending.completed_at) == (record.api != Api::LockService) {
+            *ending = record;
+        }
+    }
+    endings
 }
 
 fn index_by_lease(records: &[Record]) -> BTreeMap<&str, LeaseHistory<'_>> {

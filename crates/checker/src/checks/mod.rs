@@ -5,6 +5,7 @@ mod c03_denials;
 mod c03_grants;
 mod c04_early_grants;
 mod c12_reads;
+mod c16_repeats;
 mod c17_min_hold;
 mod c18_slots;
 mod facts;
@@ -12,9 +13,11 @@ mod held_lock;
 mod intervals;
 mod linearizable;
 mod log_evidence;
+mod moving;
 pub mod report;
 #[cfg(test)]
 mod tests;
+mod unseen_requests;
 
 pub use facts::{Facts, LeaseHistory, TokenHistory};
 pub use held_lock::check as check_held_lock;
@@ -39,9 +42,11 @@ pub fn check(facts: &Facts<'_>, report: &mut Report) {
     c03_denials::check(facts, report);
     c04_early_grants::check(facts, report);
     c12_reads::check(facts, report);
+    c16_repeats::check(facts, report);
     c17_min_hold::check(facts, report);
     c18_slots::check(facts, report);
     linearizable::check(facts, report);
+    moving::check(facts, report);
 }
 
 /// Returns "free", or "held by" and the tokens.

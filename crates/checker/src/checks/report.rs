@@ -23,10 +23,12 @@ pub enum Invariant {
     C13,
     C14,
     C15,
+    C16,
     C17,
     C18,
     Linearizable,
     HeldLock,
+    Moving,
 }
 
 impl Invariant {
@@ -47,10 +49,12 @@ impl Invariant {
             Self::C13 => "without faults there is progress",
             Self::C14 => "waiters are notified of their grants",
             Self::C15 => "a revoked caller is gone from one entry on",
+            Self::C16 => "a repeated request gets one grant, and none after its release",
             Self::C17 => "no conflicting grant is made during a minimum hold",
             Self::C18 => "a slot has one holder",
             Self::Linearizable => "each lock has one order of all that was done to it",
             Self::HeldLock => "a lock that was held throughout still has its token",
+            Self::Moving => "locks keep moving",
         }
     }
 }

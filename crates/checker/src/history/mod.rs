@@ -1,13 +1,17 @@
 //! The client history of a run: every call, timed on a single clock.
 
+mod api;
 mod mode;
 mod record;
 mod recorder;
 mod request_id;
 
+pub use api::Api;
 pub use mode::{Mode, are_compatible, is_compatible};
 pub use record::COVERAGE_KINDS;
-pub use record::{Acquire, Call, FaultRecord, ObservedHolder, OpenSession, Record, Release, Renew, Response};
+pub use record::{
+    Acquire, Call, FaultRecord, ObservedHolder, OpenSession, Record, Release, Renew, RequestAge, Response,
+};
 pub use recorder::{RecordSink, Recorder};
 pub use request_id::{Attempt, RequestId};
 
@@ -89,6 +93,7 @@ mod tests {
         let recorder = Recorder::new();
         recorder.push(Record {
             worker: 3,
+            api: Api::Hold,
             lock: "default/a".into(),
             invoked_at: Moment::now(),
             first_sent_at: None,

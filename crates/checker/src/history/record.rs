@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Attempt, Mode, RequestId};
+use super::{Api, Attempt, Mode, RequestId};
 use crate::clock::Moment;
 
 /// One call on one lock, as seen by the client. A multi-lock acquire or release produces one record per lock. A record
@@ -13,6 +13,7 @@ use crate::clock::Moment;
 pub struct Record {
     /// The client that made the call.
     pub worker: u32,
+    pub api: Api,
     /// `namespace/name`, or empty for calls on an entire session.
     pub lock: Arc<str>,
     /// When the call began.
@@ -59,7 +60,16 @@ impl Record {
     /// namespace.
     pub(crate) fn assumed_held(worker: u32, name: &str, token: u64, moment: Moment) -> Self {
         let (lock, call, response) = (format!("default/{name}").into(), Call::AssumeHeld { token }, Response::Held);
-        Self { worker, lock, invoked_at: moment, first_sent_at: None, completed_at: Some(moment), call, response }
+        Self {
+            worker,
+            api: Api::LockService,
+            lock,
+            invoked_at: moment,
+            first_sent_at: None,
+            completed_at: Some(moment),
+            call,
+            response,
+        }
     }
 }
 
@@ -185,9 +195,8 @@ pub struct Acquire {
     pub min_hold_ms: u64,
     /// Number of locks in the request.
     pub lock_count: u32,
-    /// Whether this is a `Lock` call of `MutexService`, whose validity covers the wait as well as the TTL.
-    #[serde(default)]
-    pub validity_includes_wait: bool,
+    /// The request's owner, if no other request has it. Reads show it, and it is the id of the request's lease.
+    pub unique_owner: Option<Arc<str>>,
 }
 
 /// A try-lock of one exclusive lock with its own 1,000 ms lease.
@@ -204,7 +213,7 @@ impl Default for Acquire {
             lock_delay_ms: 0,
             min_hold_ms: 0,
             lock_count: 1,
-            validity_includes_wait: false,
+            unique_owner: None,
         }
     }
 }
@@ -271,6 +280,8 @@ pub enum Response {
         /// The new version.
         version: u64,
     },
+    /// The call returned without a grant, and its request may still be queued.
+    Waiting,
     /// The wait ended without a grant.
     WaitEnded,
     /// The request had been granted or queued, but that grant or wait has since ended.
@@ -295,11 +306,15 @@ pub enum Response {
         revision: u64,
         /// The lock's holders, in token order.
         holders: Vec<ObservedHolder>,
+        /// The lock's holders and waiters.
+        ages: Vec<RequestAge>,
     },
     /// The outcome is unknown: the call may have taken effect, or may still do so.
     Unknown,
     /// The call was rejected or definitely had no effect.
     Failed {
+        /// The `reason` of the error, such as `RATE_LIMITED`.
+        cause: Arc<str>,
         /// The error reported by the client.
         error: Arc<str>,
     },
@@ -322,6 +337,16 @@ pub struct ObservedHolder {
     pub left_ms: u64,
     /// The mode in which the lock is held.
     pub mode: Mode,
+}
+
+/// How long a request had held a lock, or waited for it, at the time of a read.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RequestAge {
+    pub owner: Arc<str>,
+    /// `None` for a waiter.
+    pub token: Option<u64>,
+    /// In log time.
+    pub age_ms: u64,
 }
 
 /// A fault injected into the cluster.

@@ -13,6 +13,10 @@ use crate::clock::Moment;
 pub trait RecordSink: fmt::Debug + Send + Sync + 'static {
     /// Adds a record.
     fn push(&self, record: Record);
+
+    /// Reports a call that is about to be sent. A sink that outlives its process keeps this record until one with the
+    /// same worker and `first_sent_at` is pushed.
+    fn announce(&self, _unanswered: &Record) {}
 }
 
 impl RecordSink for Recorder {

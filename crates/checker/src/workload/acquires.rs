@@ -7,7 +7,7 @@ use leasehold_proto::v1::{self, answer::Answer};
 
 use super::wire_recorder::{failure_response, mode_from_proto, qualified_lock_name};
 use crate::clock::Moment;
-use crate::history::{Acquire, Call, Record, RequestId, Response};
+use crate::history::{Acquire, Api, Call, Record, RequestId, Response};
 
 /// The error reason returned by a node that is shutting down.
 const REASON_STOPPING: &str = "STOPPING";
@@ -36,6 +36,7 @@ pub(super) fn to_records(worker: u32, sends: &[SentAcquire<'_>]) -> Vec<Record> 
         let (finished_at, response) = combine_outcomes(outcomes);
         Record {
             worker,
+            api: Api::LockService,
             lock: qualified_lock_name(&request.namespace, &lock.name),
             invoked_at: sent_at,
             first_sent_at: Some(sent_at),
@@ -60,6 +61,7 @@ pub(super) fn to_wait_record(worker: u32, send: &SentAcquire<'_>, abandoned_at: 
     let request = RequestId { client: id.client, counter: id.counter };
     Some(Record {
         worker,
+        api: Api::LockService,
         lock: "".into(),
         invoked_at: sent_at,
         first_sent_at: Some(sent_at),
@@ -82,7 +84,7 @@ fn to_acquire_call(sends: &[SentAcquire<'_>], request: &v1::AcquireRequest, lock
         lock_delay_ms: request.lock_delay_ms,
         min_hold_ms: request.min_hold_ms,
         lock_count: u32::try_from(request.locks.len()).unwrap_or(u32::MAX),
-        validity_includes_wait: false,
+        unique_owner: None,
     }
 }
 

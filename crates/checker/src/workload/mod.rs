@@ -1,14 +1,16 @@
-//! Concurrent clients that exercise every client operation and record the results. Most use our client library, and
-//! some use raw gRPC.
+//! Concurrent clients that exercise every client operation and record the results. Most use our client library. The
+//! others use the plain stubs of `LockService` and `MutexService`, or send holds over the WebSocket.
 
 mod acquires;
+mod holds;
 mod jobs;
 mod probes;
 mod raw_grpc;
 mod wire_recorder;
 mod worker;
 
-pub use probes::Probes;
+pub use holds::{WebSocket, run_hold_callers};
+pub use probes::{NodeError, NodeObservations, Probes};
 pub use raw_grpc::ConnectionPool;
 pub use raw_grpc::run_raw_grpc_client;
 pub use wire_recorder::WireRecorder;
@@ -21,6 +23,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use leasehold_client::{CancellationToken, Client, ClientOptions};
 use leasehold_proto::v1;
+use rand::RngExt;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -56,6 +59,9 @@ pub trait TryLockObserver: fmt::Debug + Send + Sync + 'static {
 pub struct WorkloadOptions {
     /// Number of concurrent clients, each with its own connections.
     pub client_count: u32,
+    /// The HTTP address of each node, in the order of the endpoints. Without them, the workload uses only
+    /// `LockService`.
+    pub http_endpoints: Vec<String>,
     /// Number of locks that the clients contend for.
     pub lock_count: u32,
     /// The names of those locks are this prefix and a number.
@@ -87,6 +93,7 @@ impl WorkloadOptions {
     pub fn new(seed: u64) -> Self {
         Self {
             client_count: 8,
+            http_endpoints: Vec::new(),
             lock_count: 4,
             lock_prefix: "lock-",
             scope: String::new(),
@@ -113,6 +120,10 @@ impl WorkloadOptions {
         format!("{}{}{number}", self.scope, self.lock_prefix)
     }
 
+    fn random_pool(&self, random: &mut impl RngExt) -> String {
+        self.scoped(&format!("pool-{}", random.random_range(0..2)))
+    }
+
     fn scoped(&self, name: &str) -> String {
         format!("{}{name}", self.scope)
     }
@@ -121,6 +132,8 @@ impl WorkloadOptions {
 fn nearest_ttl(ttl: Duration, allowed: &RangeInclusive<Duration>) -> Duration {
     ttl.max(*allowed.start()).min(*allowed.end())
 }
+
+const PERMITS_PER_POOL: u32 = 3;
 
 /// The size of a value that does not fit into one packet.
 const LARGE_VALUE_BYTES: usize = 1_500;
@@ -216,6 +229,11 @@ impl Workload {
             let client = Client::connect(client_options).await?;
             workload.tasks.spawn(Worker::new(number, client.clone(), options, sink).run(stop));
             workload.clients.push(client);
+        }
+        if !options.http_endpoints.is_empty() {
+            let (number, base, options) = (workload.wire_recorders.len() as u32, base.clone(), options.clone());
+            let (sink, stop) = (Arc::new(recorder.clone()), workload.stop.clone());
+            workload.tasks.spawn(async move { run_hold_callers(number, &base, &options, sink, stop).await });
         }
         Ok(workload)
     }

@@ -11,7 +11,9 @@ use tonic::Code;
 
 use super::acquires::{self, SentAcquire};
 use crate::clock::Moment;
-use crate::history::{Acquire, Call, Mode, ObservedHolder, OpenSession, Record, Release, Renew, RequestId, Response};
+use crate::history::{
+    Acquire, Api, Call, Mode, ObservedHolder, OpenSession, Record, Release, Renew, RequestAge, RequestId, Response,
+};
 
 /// Records every operation of one client at the wire level, including retries, renewals and other background requests.
 #[derive(Debug)]
@@ -119,7 +121,16 @@ impl WireRecorder {
             let response = to_response(operation, answer, at);
             let completed_at = send.response.as_ref().map(|(time, _)| *time).filter(|_| response != Response::Unknown);
             let (worker, invoked_at, first_sent_at) = (self.worker, send.sent_at, Some(send.sent_at));
-            records.push(Record { worker, lock, invoked_at, first_sent_at, completed_at, call, response });
+            records.push(Record {
+                worker,
+                api: Api::LockService,
+                lock,
+                invoked_at,
+                first_sent_at,
+                completed_at,
+                call,
+                response,
+            });
         };
         let no_lock = || Arc::<str>::from("");
         match operation {
@@ -220,7 +231,9 @@ fn to_response(operation: &Operation, answer: Option<&Answer>, at: usize) -> Res
                 Response::Renewed { left_ms: renewed.ttl_ms }
             }
             Some(renewed) if renewed.alive || renewed.error.is_some() => {
-                Response::Failed { error: "not renewed, as it was".into() }
+                let unchanged =
+                    || Response::Failed { cause: "NOT_RENEWED".into(), error: "the lease is unchanged".into() };
+                renewed.error.as_ref().map_or_else(unchanged, |error| rejection(&error.reason, &error.message))
             }
             _ => Response::LeaseGone,
         },
@@ -237,8 +250,12 @@ fn to_response(operation: &Operation, answer: Option<&Answer>, at: usize) -> Res
     }
 }
 
-fn to_read(lock: &v1::LockInfo) -> Response {
-    Response::Read { revision: lock.revision, holders: lock.holders.iter().map(to_observed_holder).collect() }
+pub(super) fn to_read(lock: &v1::LockInfo) -> Response {
+    let age = |owner: &str, token, age_ms| RequestAge { owner: owner.into(), token, age_ms };
+    let held = lock.holders.iter().map(|holder| age(&holder.owner, Some(holder.token), holder.held_ms));
+    let queued = lock.waiters.iter().map(|waiter| age(&waiter.owner, None, waiter.waited_ms));
+    let holders = lock.holders.iter().map(to_observed_holder).collect();
+    Response::Read { revision: lock.revision, holders, ages: held.chain(queued).collect() }
 }
 
 fn to_observed_holder(holder: &v1::Holder) -> ObservedHolder {
@@ -264,13 +281,17 @@ pub(super) fn mode_from_proto(mode: v1::Mode, permits: u32, limit: u32) -> Mode 
 
 /// Classifies an error or unexpected response as a definite failure or an unknown outcome.
 pub(super) fn failure_response(answer: &Answer) -> Response {
-    let Answer::Error(error) = answer else { return Response::Failed { error: format!("{answer:?}").into() } };
+    let Answer::Error(error) = answer else { return rejection("UNEXPECTED_RESPONSE", &format!("{answer:?}")) };
     match Code::from(error.code) {
         Code::Unknown | Code::Internal | Code::DeadlineExceeded | Code::Cancelled | Code::Aborted => Response::Unknown,
         // The request stays queued, and may still be granted.
         _ if ["WAIT_ADRIFT", "WAIT_TOO_LONG"].contains(&error.reason.as_str()) => Response::Unknown,
-        _ => Response::Failed { error: format!("{}: {}", error.reason, error.message).into() },
+        _ => rejection(&error.reason, &error.message),
     }
+}
+
+pub(super) fn rejection(reason: &str, message: &str) -> Response {
+    Response::Failed { cause: reason.into(), error: format!("{reason}: {message}").into() }
 }
 
 pub(super) fn qualified_lock_name(namespace: &str, name: &str) -> Arc<str> {

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use tokio::time::{sleep, timeout};
 
-use super::{LARGE_VALUE_BYTES, WorkloadOptions};
+use super::{LARGE_VALUE_BYTES, PERMITS_PER_POOL, WorkloadOptions};
 use crate::clock::Moment;
 use crate::history::{Record, RecordSink};
 
@@ -19,7 +19,6 @@ const ERROR_BACKOFF: Duration = Duration::from_millis(50);
 const LISTED_VALUE_BYTES: usize = 4_096;
 /// These take about as long as one acquire.
 const LISTINGS_PER_STEP: usize = 4;
-const PERMITS_PER_POOL: u32 = 3;
 
 pub(super) struct Worker {
     number: u32,
@@ -163,7 +162,7 @@ impl Worker {
     }
 
     async fn acquire_permits(&mut self) -> Result<(), Error> {
-        let pool = self.options.scoped(&format!("pool-{}", self.random.random_range(0..2)));
+        let pool = self.options.random_pool(&mut self.random);
         let wait = self.random_wait();
         let permits = self.random.random_range(1..=PERMITS_PER_POOL);
         match self.client.lock(pool).permits(permits, PERMITS_PER_POOL).acquire_timeout(wait).await? {

@@ -64,6 +64,12 @@ impl Dialer {
 }
 
 impl Bearer {
+    /// Returns the value of the `Authorization` header, for a protocol other than gRPC.
+    #[must_use]
+    pub fn header(&self) -> Option<&str> {
+        self.0.as_ref()?.header.to_str().ok()
+    }
+
     /// Rereads the token file and returns whether the token has changed.
     #[must_use]
     pub fn is_replaced(&self) -> bool {

@@ -21,6 +21,11 @@ use crate::token::TokenSource;
 pub trait Dial: Send + Sync + 'static {
     /// Connects to `HOST:PORT`.
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
+
+    /// Like [`Self::dial`], but TLS does not ask for HTTP/2, which only the gRPC port accepts.
+    fn dial_any_protocol(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        self.dial(address)
+    }
     /// Connects to `HOST:PORT`, and closes the connection. A transport with a handshake must omit it here.
     fn reach(&self, address: String) -> BoxFuture<'static, io::Result<()>> {
         self.dial(address).map(|dialed| dialed.map(drop)).boxed()
@@ -210,7 +215,7 @@ impl Dialer {
 
     /// Connects to `HOST:PORT`, for a protocol other than gRPC.
     pub async fn dial(&self, address: &str) -> io::Result<Box<dyn ByteStream>> {
-        self.transport.dial(address.to_owned()).await
+        self.transport.dial_any_protocol(address.to_owned()).await
     }
 
     /// Succeeds if anything accepts a connection to `HOST:PORT`, even if TLS would then fail or get no response.

@@ -58,10 +58,14 @@ impl Dialer {
 impl ClientTls {
     /// Performs the handshake on a connection to any client port of a node. It offers no application protocol.
     pub async fn handshake(&self, tcp: TcpStream) -> io::Result<Box<dyn ByteStream>> {
+        let name = ServerName::IpAddress(tcp.peer_addr()?.ip().into());
+        Ok(Box::new(TlsConnector::from(self.without_alpn().0).connect(name, tcp).await?))
+    }
+
+    fn without_alpn(&self) -> Self {
         let mut config = ClientConfig::clone(&self.0);
         config.alpn_protocols.clear();
-        let name = ServerName::IpAddress(tcp.peer_addr()?.ip().into());
-        Ok(Box::new(TlsConnector::from(Arc::new(config)).connect(name, tcp).await?))
+        Self(Arc::new(config))
     }
 }
 
@@ -76,6 +80,10 @@ impl Dial for ClientTlsDial {
             Ok(Box::new(stream) as Box<dyn ByteStream>)
         }
         .boxed()
+    }
+
+    fn dial_any_protocol(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>> {
+        Self(self.0.without_alpn(), self.1.clone()).dial(address)
     }
 
     fn reach(&self, address: String) -> BoxFuture<'static, io::Result<()>> {

@@ -8,7 +8,9 @@ use std::sync::Arc;
 
 use leasehold_testkit::checker::UnrecordedGrant;
 use leasehold_testkit::clock::Moment;
-use leasehold_testkit::history::{Acquire, Call, Record, Release, Renew, Response, observed_mode, observed_request};
+use leasehold_testkit::history::{
+    Acquire, Api, Call, Record, Release, Renew, Response, observed_mode, observed_request,
+};
 
 use super::call::{Method, MutexCall, Reply, Round, Wait};
 use super::logged_hold::{LoggedGrant, LoggedHold};
@@ -21,6 +23,7 @@ pub(super) fn records(round: &Round, hold: &LoggedHold) -> Vec<Record> {
     let lock: Arc<str> = qualified_name(round).into();
     let record = |invoked_at, completed_at, (call, response)| Record {
         worker: WORKER,
+        api: Api::MutexService,
         lock: Arc::clone(&lock),
         invoked_at,
         first_sent_at: None,
@@ -72,7 +75,7 @@ fn convert(round: &Round, call: &MutexCall, grant: Option<LoggedGrant>) -> Optio
         lock_delay_ms: 0,
         min_hold_ms: 0,
         lock_count: 1,
-        validity_includes_wait: true,
+        unique_owner: None,
     };
     // Like a denied try-lock, a wait that ends as busy needs a moment at which the lock was unavailable.
     if (call.method, call.reply()) == (Method::Lock, Some(&Reply::Busy)) {

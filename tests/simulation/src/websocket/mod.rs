@@ -1,6 +1,6 @@
 //! Clients that contend for locks over `/v1/connect`, with several holds on each connection.
 //!
-//! [`connection`] implements the transport, [`worker`] runs the holds, and [`checker`] checks the responses (C16).
+//! [`connection`] chooses the transport, [`worker`] runs the holds, and [`checker`] checks the responses (C16).
 
 mod checker;
 mod connection;

@@ -115,9 +115,9 @@ impl<'a> HoldWorker<'a> {
         let should_disconnect = self.random.random_ratio(1, CALLS_PER_DISCONNECT);
         let limit_ms = if should_disconnect { self.random.random_range(1..20) } else { wait_ms + RESPONSE_SLACK_MS };
         let sent = Moment::now();
-        let response = timeout(Duration::from_millis(limit_ms), connection.call(call, body.clone())).await;
+        let response = timeout(Duration::from_millis(limit_ms), connection.socket.call(call, body.clone())).await;
         if should_disconnect {
-            connection.abort();
+            connection.socket.abort();
             self.checker.record_event(WebSocketEvent::Cut);
         }
         let response = response.ok().flatten();

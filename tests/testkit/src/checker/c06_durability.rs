@@ -7,7 +7,7 @@ use leasehold_state_machine::{LossReason, Outcome, RenewOutcome, RequestId, SetV
 use super::facts::{Facts, LogFacts, parse_lease_id};
 use super::replay::{Replay, ReplayedGrant};
 use super::report::{Invariant::C6, Report};
-use crate::history::{Acquire, Call, Record, Response, logged_request};
+use crate::history::{Acquire, Api, Call, Record, Response, logged_request};
 
 pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
     let Some(log) = &facts.log else { return };
@@ -41,10 +41,11 @@ fn is_confirmed_by_log(facts: &Facts<'_>, log: &LogFacts<'_>, record: &Record) -
     match (&record.call, &record.response) {
         (Call::Acquire(acquire), Response::Granted { token, .. }) => log_contains_grant(facts, log, acquire, *token),
         (Call::Release(release), Response::Released(true)) => {
-            let request =
-                facts.tokens.get(&release.token).and_then(|history| history.first_acquire()?.granted_request());
-            let is_released_hold = request.is_some_and(|request| log.released_holds.contains(&logged_request(request)));
-            Some(is_released_hold || is_released_once(log, release.token, false))
+            if record.api == Api::LockService {
+                return Some(is_released_once(log, release.token, false));
+            }
+            let request = facts.tokens.get(&release.token)?.first_acquire()?.granted_request()?;
+            Some(log.released_holds.contains(&logged_request(request)))
         }
         (Call::ForceRelease(release), Response::Released(true)) => Some(is_released_once(log, release.token, true)),
         (Call::OpenSession(open), Response::Opened { .. }) => {
@@ -101,7 +102,7 @@ mod tests {
         Fixture, acquire_op, default_acquire as acquire_call, granted_outcome, queued_outcome, request_id, session_id,
     };
     use super::C6;
-    use crate::history::{Call, Response, logged_request};
+    use crate::history::{Api, Call, Response, logged_request};
 
     fn sample_log() -> Fixture {
         let fixture = Fixture::default().log_bootstrap().log_acquire(10, "a", 1, None, granted_outcome("a", 1));
@@ -183,7 +184,7 @@ mod tests {
                 Operation::EndHold(EndHold { request: logged_request(request_id(1)), exit_status: None, token: None });
             let log = Fixture::default().log_bootstrap().log_entry(25, renewal.clone(), granted_outcome("a", 1));
             let fixture = log.log_entry(30, end, outcome).finish_node_log(1).with_grant("a", 1, 5, 12);
-            fixture.with_renewal("a", 1, 24, 26).with_release("a", 1, 29, 31)
+            fixture.with_renewal("a", 1, 24, 26).with_release("a", 1, 29, 31).through(Api::Hold)
         };
         history(true).assert_holds(C6);
         history(false).assert_violated(C6, &["C6", "Released(true)"]);

@@ -10,7 +10,7 @@ use super::entry_times::LatestApplyTimes as ApplyTimes;
 use super::facts::{AppliedCommand, AppliedRelease, Facts, LogFacts, parse_lease_id};
 use super::report::{Invariant::C9, Report};
 use crate::clock::Moment;
-use crate::history::{Call, Record};
+use crate::history::{Api, Call, Record};
 
 /// The details of a token, taken from the responses that granted it.
 struct GrantDetails {
@@ -59,7 +59,7 @@ fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
         let (Some(acquire), Some(grant)) = (token_history.first_acquire(), replay.grant(*token)) else { continue };
         let is_justified = grant.end.is_none_or(|end| {
             let ended = apply_times.upper_bound(end.index).unwrap_or(Moment(u64::MAX));
-            let is_cause = |record: &Record| loss_reason_of(&record.call) == end.reason && record.invoked_at <= ended;
+            let is_cause = |record: &Record| loss_reason_of(record) == end.reason && record.invoked_at <= ended;
             end.reason == LossReason::Expired || facts.calls_ending_grant(token_history).any(is_cause)
         });
         report.check(C9, is_justified, || {
@@ -71,11 +71,12 @@ fn check_grant_ends(facts: &Facts<'_>, report: &mut Report) {
 }
 
 /// Returns the loss reason of a grant that is ended by this call.
-fn loss_reason_of(call: &Call) -> LossReason {
-    match call {
-        Call::Release(_) => LossReason::Released,
+fn loss_reason_of(record: &Record) -> LossReason {
+    match record.call {
+        // The other APIs have one call for both: it releases the grant if there is one.
+        Call::Cancel(_) if record.api == Api::LockService => LossReason::Cancelled,
+        Call::Release(_) | Call::Cancel(_) => LossReason::Released,
         Call::ForceRelease(_) => LossReason::Forced,
-        Call::Cancel(_) => LossReason::Cancelled,
         Call::CloseLease(_) => LossReason::LeaseClosed,
         Call::Acquire(_) => LossReason::Converted,
         // These calls never end a grant.

@@ -18,6 +18,7 @@ const FRAME_REQUEST: u8 = 1;
 const FRAME_RESPONSE: u8 = 2;
 const FRAME_RECORD: u8 = 3;
 const FRAME_ABANDONED: u8 = 4;
+const FRAME_ANNOUNCED: u8 = 5;
 /// Size of a frame header: kind, worker, sequence number and timestamp.
 const HEADER_BYTES: usize = 1 + 4 + 8 + 8;
 /// Maximum size of a frame body. A frame with a larger length field is corrupt.
@@ -61,6 +62,7 @@ impl Journal {
     pub fn read(path: &Path) -> io::Result<Vec<Record>> {
         let mut reader = BufReader::new(File::open(path)?);
         let (mut recorders, mut records) = (BTreeMap::<u32, WireRecorder>::new(), Vec::new());
+        let mut unanswered = BTreeMap::new();
         while let Some(frame) = JournalFrame::read(&mut reader)? {
             let JournalFrame { kind, worker, sequence, timestamp, body } = frame;
             let recorder = recorders.entry(worker).or_insert_with(|| WireRecorder::new(worker));
@@ -77,18 +79,36 @@ impl Journal {
                     }
                 }
                 FRAME_ABANDONED => recorder.record_abandoned(sequence, timestamp),
-                _ => records.push(serde_json::from_slice(&body)?),
+                _ => {
+                    let record: Record = serde_json::from_slice(&body)?;
+                    let call = (worker, record.first_sent_at);
+                    if kind == FRAME_ANNOUNCED {
+                        unanswered.insert(call, record);
+                    } else {
+                        unanswered.remove(&call);
+                        records.push(record);
+                    }
+                }
             }
         }
+        records.extend(unanswered.into_values());
         records.extend(recorders.values().flat_map(WireRecorder::records));
         Ok(records)
+    }
+
+    fn append_record(&self, kind: u8, record: &Record) {
+        let body = serde_json::to_vec(record).expect("a record serializes");
+        append_frame(&mut self.0.lock(), kind, record.worker, 0, Moment::now(), &body);
     }
 }
 
 impl RecordSink for Journal {
     fn push(&self, record: Record) {
-        let body = serde_json::to_vec(&record).expect("a record serializes");
-        append_frame(&mut self.0.lock(), FRAME_RECORD, record.worker, 0, Moment::now(), &body);
+        self.append_record(FRAME_RECORD, &record);
+    }
+
+    fn announce(&self, unanswered: &Record) {
+        self.append_record(FRAME_ANNOUNCED, unanswered);
     }
 }
 
@@ -145,7 +165,7 @@ fn read_exact_or_eof(reader: &mut impl Read, buffer: &mut [u8]) -> io::Result<bo
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Call, Response};
+    use crate::history::{Api, Call, Response};
 
     fn sample_operation(name: &str) -> Operation {
         Operation::Get(v1::GetRequest { name: name.into(), ..Default::default() })
@@ -171,20 +191,24 @@ mod tests {
     }
 
     #[test]
-    fn pushed_record_is_read_back() {
+    fn announced_call_is_read_back_unless_its_outcome_was_pushed() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("journal");
         let journal = Journal::create(&path).unwrap();
-        let record = Record {
+        let unanswered = |sent| Record {
             worker: 1,
+            api: Api::Hold,
             lock: "default/a".into(),
-            invoked_at: Moment(5),
-            first_sent_at: None,
-            completed_at: Some(Moment(5)),
-            call: Call::AssumeHeld { token: 9 },
-            response: Response::Held,
+            invoked_at: Moment(sent),
+            first_sent_at: Some(Moment(sent)),
+            completed_at: None,
+            call: Call::Release(crate::history::Release { token: 9 }),
+            response: Response::Unknown,
         };
-        journal.push(record.clone());
-        assert_eq!(Journal::read(&path).unwrap(), [record]);
+        let answered = Record { completed_at: Some(Moment(7)), response: Response::Released(true), ..unanswered(5) };
+        journal.announce(&unanswered(5));
+        journal.announce(&unanswered(6));
+        journal.push(answered.clone());
+        assert_eq!(Journal::read(&path).unwrap(), [answered, unanswered(6)]);
     }
 }

@@ -58,7 +58,7 @@ pub(super) fn build_lock_history<'a>(
         builder.add_end_of_grant(grant, superseded_at);
     }
     builder.add_lease_operations();
-    let blockers = unobserved_blockers(facts, leases, records);
+    let blockers = unobserved_blockers(facts, records);
     for record in records {
         builder.add_observation(record, &blockers);
     }

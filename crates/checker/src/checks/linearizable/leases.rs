@@ -1,10 +1,10 @@
-//! Indexes the leases and cancels in the client history once for all locks.
+//! Indexes the leases in the client history once for all locks.
 
 use std::collections::BTreeMap;
 
 use super::super::facts::{Facts, LeaseHistory};
 use crate::clock::Moment;
-use crate::history::{Call, Record, RequestId, Response};
+use crate::history::{Call, Record, Response};
 
 /// The client history of one lease or session, summarized.
 #[derive(Default)]
@@ -20,16 +20,15 @@ pub(super) struct LeaseFacts<'a> {
     pub(super) single_lock_renewals: Vec<&'a Record>,
 }
 
-/// All leases by id, and the completion times of cancels.
+/// All leases by id.
 pub(super) struct LeaseIndex<'a> {
     leases: BTreeMap<&'a str, LeaseFacts<'a>>,
-    canceled_at: BTreeMap<RequestId, Moment>,
 }
 
 impl<'a> LeaseIndex<'a> {
     pub(super) fn from_facts(facts: &Facts<'a>) -> Self {
         let leases = facts.leases.iter().map(|(lease, history)| (*lease, LeaseFacts::from_history(history)));
-        Self { leases: leases.collect(), canceled_at: facts.cancel_times() }
+        Self { leases: leases.collect() }
     }
 
     pub(super) fn get(&self, lease: &str) -> Option<&LeaseFacts<'a>> {
@@ -44,11 +43,6 @@ impl<'a> LeaseIndex<'a> {
     /// Returns the earliest time at which the lease may have been closed by a call that did not report success.
     pub(super) fn earliest_close(&self, lease: &str) -> Moment {
         self.get(lease).and_then(|lease| lease.earliest_close).unwrap_or(Moment(u64::MAX))
-    }
-
-    /// Returns when the request's cancel completed. Its wait or grant had ended by then.
-    pub(super) fn canceled_at(&self, request: RequestId) -> Option<Moment> {
-        self.canceled_at.get(&request).copied()
     }
 }
 

@@ -1,7 +1,7 @@
 use super::Fixture;
 use super::history_fixture::{default_acquire, request_id, with_denial};
-use crate::checks::Invariant::C3;
-use crate::history::{Acquire, Call, Response};
+use crate::checks::Invariant::{C3, Linearizable};
+use crate::history::{Acquire, Api, Call, Response};
 
 fn released_lock_fixture() -> Fixture {
     Fixture::default().with_grant("a", 1, 0, 10).with_release("a", 1, 50, 60)
@@ -25,10 +25,11 @@ fn denial_of_free_lock_is_detected() {
 fn retried_request_with_one_failed_attempt_justifies_denial() {
     let failed = |attempts| {
         let wait = Acquire { wait_ms: Some(1_000), attempts, ..default_acquire(5) };
-        let failed = Response::Failed { error: "BEHIND".into() };
+        let failed = Response::Failed { cause: "BEHIND".into(), error: "".into() };
         with_denial(Fixture::default().with_call("a", 0, Some(90), Call::Acquire(wait), failed), 100, 110)
     };
     failed(2).assert_holds(C3);
+    assert!(failed(2).violations(Linearizable).is_empty());
     failed(1).assert_violated(C3, &["was denied"]);
 }
 
@@ -80,5 +81,18 @@ fn canceled_conversion_with_unknown_outcome_justifies_denial() {
         Response::Unknown,
     );
     let cancelled = unknown.with_call("a", 100, Some(200), Call::Cancel(request_id(5)), Response::Cancelled);
-    with_denial(cancelled.with_release("a", 1, 210, 220), 500, 510).assert_holds(C3);
+    let denied = with_denial(cancelled.with_release("a", 1, 210, 220), 500, 510);
+    denied.assert_holds(C3);
+    denied.assert_holds(Linearizable);
+}
+
+#[test]
+fn call_without_response_justifies_denial_until_its_release_and_once_that_is_forgotten() {
+    let lost = Fixture::default().with_call("a", 0, None, Call::Acquire(default_acquire(1)), Response::Unknown);
+    let repeated = lost.through(Api::Hold).with_grant("a", 1, 0, 30).through(Api::Hold);
+    let released = repeated.with_release("a", 1, 50, 60).through(Api::Hold);
+    with_denial(released.clone(), 70, 80).assert_violated(C3, &["was denied"]);
+    with_denial(released.clone(), 70, 80).assert_violated(Linearizable, &["denied try-lock"]);
+    with_denial(released.clone(), 60_050, 60_060).assert_holds(C3);
+    with_denial(released, 60_050, 60_060).assert_holds(Linearizable);
 }

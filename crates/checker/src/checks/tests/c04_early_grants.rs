@@ -1,7 +1,7 @@
 use super::Fixture;
 use super::history_fixture::{SESSION_ID, default_acquire};
 use crate::checks::Invariant::C4;
-use crate::history::{Acquire, Call, Mode, Response};
+use crate::history::{Acquire, Api, Call, Mode, Response};
 
 fn set_shared(acquire: &mut Acquire) {
     acquire.mode = Mode::Shared;
@@ -35,15 +35,17 @@ fn grant_before_ttl_elapses_is_detected() {
 }
 
 #[test]
-fn only_lock_call_is_guaranteed_for_longer_than_its_ttl() {
-    let reports_1500_ms = |validity_includes_wait| {
-        let acquire = Call::Acquire(Acquire { wait_ms: Some(900), validity_includes_wait, ..default_acquire(1) });
-        Fixture::default().with_call("a", 0, Some(510), acquire, Response::granted(1, "1".into(), 1_500))
+fn reported_validity_of_lock_call_or_hold_is_guaranteed() {
+    let reports_1500_ms = |api| {
+        let acquire = Call::Acquire(Acquire { wait_ms: Some(900), ..default_acquire(1) });
+        Fixture::default().with_call("a", 0, Some(510), acquire, Response::granted(1, "1".into(), 1_500)).through(api)
     };
-    reports_1500_ms(false).with_grant("a", 2, 900, 1_000).assert_holds(C4);
-    reports_1500_ms(false).with_grant("a", 2, 900, 999).assert_violated(C4, &["valid until 1.000000 s"]);
-    reports_1500_ms(true).with_grant("a", 2, 900, 1_500).assert_holds(C4);
-    reports_1500_ms(true).with_grant("a", 2, 900, 1_499).assert_violated(C4, &["valid until 1.500000 s"]);
+    reports_1500_ms(Api::LockService).with_grant("a", 2, 900, 1_000).assert_holds(C4);
+    reports_1500_ms(Api::LockService).with_grant("a", 2, 900, 999).assert_violated(C4, &["valid until 1.000000 s"]);
+    for api in [Api::MutexService, Api::Hold] {
+        reports_1500_ms(api).with_grant("a", 2, 900, 1_500).assert_holds(C4);
+        reports_1500_ms(api).with_grant("a", 2, 900, 1_499).assert_violated(C4, &["valid until 1.500000 s"]);
+    }
 }
 
 #[test]

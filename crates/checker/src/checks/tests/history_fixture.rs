@@ -6,7 +6,7 @@
 use super::{Invariant, Report};
 use crate::clock::Moment;
 use crate::history::{
-    Acquire, Call, History, Mode, ObservedHolder, OpenSession, Record, Release, Renew, RequestId, Response,
+    Acquire, Api, Call, History, Mode, ObservedHolder, OpenSession, Record, Release, Renew, RequestId, Response,
 };
 
 /// The id of the fixture's only session.
@@ -37,6 +37,7 @@ impl<L: NodeLogs> HistoryFixture<L> {
     ) -> Self {
         self.history.records.push(Record {
             worker: 1,
+            api: Api::LockService,
             lock: format!("default/{lock}").into(),
             invoked_at: Moment::default().plus_ms(sent),
             first_sent_at: None,
@@ -44,6 +45,12 @@ impl<L: NodeLogs> HistoryFixture<L> {
             call,
             response,
         });
+        self
+    }
+
+    /// Changes the API of the last call.
+    pub(super) fn through(mut self, api: Api) -> Self {
+        self.history.records.last_mut().unwrap().api = api;
         self
     }
 
@@ -137,7 +144,7 @@ impl<L: NodeLogs> HistoryFixture<L> {
         holders: &[(u64, Mode)],
     ) -> Self {
         let holders = holders.iter().map(|(token, mode)| ObservedHolder { token: *token, left_ms: 1, mode: *mode });
-        let response = Response::Read { revision, holders: holders.collect() };
+        let response = Response::Read { revision, holders: holders.collect(), ages: Vec::new() };
         self.with_call(lock, sent, Some(completed), Call::Get, response)
     }
 

@@ -6,11 +6,13 @@ mod c03_denials;
 mod c03_grants;
 mod c04_early_grants;
 mod c12_reads;
+mod c16_repeats;
 mod c17_min_hold;
 mod c18_slots;
 mod held_lock;
 mod history_fixture;
 mod linearizable;
+mod moving;
 mod witnesses;
 
 use self::history_fixture::{HistoryFixture, NodeLogs};
