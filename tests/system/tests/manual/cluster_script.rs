@@ -168,3 +168,17 @@ fn script_uses_debug_build_without_building() -> Result<()> {
     ensure!(up.status.success(), "{}", String::from_utf8_lossy(&up.stderr));
     Ok(())
 }
+
+#[test]
+fn older_binary_runs_only_the_nodes() -> Result<()> {
+    let mut script = ClusterScript::new()?;
+    let target = script.dir.path().join("target");
+    std::fs::create_dir_all(target.join("debug"))?;
+    std::os::unix::fs::symlink(&script.binary, target.join("debug/leasehold"))?;
+    script.wrap_binary(r#"[ "$1" != --version ] || exec echo leasehold 0.0.1; echo "$1" >>"$0.calls""#)?;
+    let mut up = script.command(workspace_root().join("deploy/local/cluster.sh"));
+    let up = up.args(["up", "1"]).env("CARGO_TARGET_DIR", target).output()?;
+    ensure!(up.status.success(), "{up:?}");
+    assert_eq!(std::fs::read_to_string(script.binary.with_extension("calls"))?, "serve\n");
+    Ok(())
+}
