@@ -192,8 +192,10 @@ impl RaftInstance {
         let remaining_ms = u64::try_from(time_until(deadline).as_millis()).unwrap_or(u64::MAX).min(CALL_MS_MAX);
         let now = self.published.log_clock.applied().max(LogTime(self.leader_log_time.load(Ordering::Acquire)));
         let not_after = match operation {
-            Operation::AbandonHolds(_) => None,
-            Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Tick => None,
+            Operation::CancelAcquire(_)
+            | Operation::AbandonAcquire(_)
+            | Operation::AbandonHolds(_)
+            | Operation::Tick => None,
             _ => Some(now.plus_ms(LOG_TIME_STEP_MS_MAX + remaining_ms)),
         };
         let principal = sender.principal.map(|principal| principal.to_text());

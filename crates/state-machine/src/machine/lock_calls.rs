@@ -14,7 +14,7 @@
 
 use super::state::StateMachine;
 use crate::containers::slab::SlotId;
-use crate::tables::rows::{RenewalState, RequestState};
+use crate::tables::rows::RenewalState;
 use crate::validate::invalid_field;
 use crate::{
     ABANDONED_HOLDS_MAX, AbandonedHold, EventKind, LEVEL_LOCK_CALLS, LeaseId, LockCall, LogTime, Outcome, Rejection,
@@ -39,8 +39,7 @@ impl StateMachine {
                 self.tables.set_sole_call(lease, call.id);
             }
             (Outcome::Queued(_), _) => {
-                let state = self.tables.requests().get(&id).map(|request| &request.state);
-                let Some(&RequestState::Waiting { waiter, .. }) = state else { unreachable!("the hold is queued") };
+                let waiter = self.tables.requests().waiter_of(&id).expect("the hold is queued");
                 self.tables.set_serving_node(waiter, call.map(|call| call.node.into()));
             }
             _ => {}
@@ -64,8 +63,7 @@ impl StateMachine {
             }
             return;
         }
-        let state = self.tables.requests().get(&request).map(|request| &request.state);
-        let Some(&RequestState::Waiting { waiter: id, .. }) = state else { return };
+        let Some(id) = self.tables.requests().waiter_of(&request) else { return };
         let waiter = self.tables.waiters().get(&id).expect("a queued request has a waiter");
         let (deadline, namespace) = (self.limit_while_unserved(waiter.deadline), waiter.claim.namespace.clone());
         // A client that repeats its hold itself was promised the whole wait.

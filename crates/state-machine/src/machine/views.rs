@@ -209,8 +209,7 @@ impl StateMachine {
     /// Returns the number of waiters ahead of a request, or `None` if it is not queued.
     #[must_use]
     pub fn count_waiters_ahead(&self, request: RequestId) -> Option<u32> {
-        let RequestState::Waiting { waiter, .. } = self.tables.requests().get(&request)?.state else { return None };
-        Some(self.queue_outcome(waiter).ahead)
+        Some(self.queue_outcome(self.tables.requests().waiter_of(&request)?).ahead)
     }
 
     pub(super) fn holder_view(&self, token: FencingToken) -> Option<HolderView> {

@@ -3,7 +3,8 @@
 //! Holds are spread randomly over 65,536 client ids, and each is remembered for a minute. Under load, the first lookup
 //! of a client therefore misses the CPU caches. Requests and instances share one index, so that happens only once.
 
-use super::rows::{ClientInstance, Request};
+use super::keys::WaiterId;
+use super::rows::{ClientInstance, Request, RequestState};
 use crate::RequestId;
 use crate::containers::slab::{Slab, SlotId};
 use crate::containers::small_map::SmallMap;
@@ -41,6 +42,12 @@ impl RequestTable {
 
     pub(crate) fn get(&self, id: &RequestId) -> Option<&Request> {
         self.find(id).map(|slot| &self.row(slot).value)
+    }
+
+    /// Returns `None` unless the request is queued.
+    pub(crate) fn waiter_of(&self, id: &RequestId) -> Option<WaiterId> {
+        let RequestState::Waiting { waiter, .. } = self.get(id)?.state else { return None };
+        Some(waiter)
     }
 
     pub(super) fn get_mut(&mut self, id: &RequestId) -> Option<&mut Request> {

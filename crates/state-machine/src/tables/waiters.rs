@@ -96,29 +96,27 @@ impl Tables {
     }
 
     pub(crate) fn set_waiter_deadline(&mut self, id: WaiterId, deadline: LogTime) {
-        let slot = self.waiters.find(&id).expect("a re-armed waiter exists");
-        let waiter = &mut self.waiters.row_mut(slot).value;
-        waiter.dirty_state =
-            self.tracker.record_update(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(waiter));
-        self.deadlines.reschedule(Some(waiter.deadline), Some(deadline), ExpiryItem::Waiter(id));
-        waiter.deadline = deadline;
+        let before = std::mem::replace(&mut self.change_waiter(id).deadline, deadline);
+        self.deadlines.reschedule(Some(before), Some(deadline), ExpiryItem::Waiter(id));
     }
 
     /// Replaces a waiter's lease request with another of the same kind.
     pub(crate) fn set_waiter_lease(&mut self, id: WaiterId, lease: LeaseRequest) {
-        let waiter = self.waiters.get_mut(&id).expect("a re-armed waiter exists");
-        waiter.dirty_state =
-            self.tracker.record_update(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(waiter));
-        waiter.claim.lease = lease;
+        self.change_waiter(id).claim.lease = lease;
     }
 
     pub(crate) fn set_serving_node(&mut self, id: WaiterId, node: Option<u64>) {
-        let waiter = self.waiters.get_mut(&id).expect("a queued hold has a waiter");
-        if waiter.serving_node != node {
-            waiter.dirty_state =
-                self.tracker.record_update(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(waiter));
-            waiter.serving_node = node;
+        if self.waiters.get(&id).expect("a queued hold has a waiter").serving_node != node {
+            self.change_waiter(id).serving_node = node;
         }
+    }
+
+    /// Records that a waiter is about to change.
+    fn change_waiter(&mut self, id: WaiterId) -> &mut Waiter {
+        let waiter = self.waiters.get_mut(&id).expect("a changed waiter exists");
+        waiter.dirty_state =
+            self.tracker.record_update(waiter.dirty_state, || RowKey::Waiter(id), || tail::encode(waiter));
+        waiter
     }
 
     pub(crate) fn remove_waiter(&mut self, id: WaiterId) -> Option<Waiter> {

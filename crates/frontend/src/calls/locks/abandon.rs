@@ -3,7 +3,7 @@
 //! An abandoned hold expires unless a call repeats it, and every call that still serves it does so at once. None of the
 //! judgements here therefore has to be right: it is safe to abandon any wait at any time.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use leasehold_consensus::{Node, runtime};
@@ -13,10 +13,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::cancel::{QUEUED_CANCELS_MAX, submit_cleanup};
+use super::cleanup_schedule::CleanupSchedule;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Number of polls between two cleanups for a member that stays silent. A request may have been in flight at the first.
-const POLLS_PER_CLEANUP: u32 = 4;
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The holds that this node is about to abandon.
@@ -43,23 +42,16 @@ impl AbandonQueue {
     /// caught up with the log.
     pub(super) async fn monitor_members(&self, node: &Node) {
         self.abandon_waits_of(node, node.id());
-        let (mut members, mut silent_polls) = (node.other_members(), BTreeMap::new());
+        let mut members = node.other_members();
+        // Not at the first poll, when a new leader may have no response from any member yet.
+        let mut schedule = CleanupSchedule::new(1);
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let earlier_members = std::mem::replace(&mut members, node.other_members());
             earlier_members.difference(&members).for_each(|removed| self.abandon_waits_of(node, *removed));
-            if *node.watch_leader().borrow() != Some(node.id()) {
-                silent_polls.clear();
-                continue;
-            }
-            let silent = node.silent_members();
-            silent_polls.retain(|member, _| silent.contains(member));
-            for member in silent {
-                let polls = silent_polls.entry(member).and_modify(|polls| *polls += 1).or_insert(0_u32);
-                // Not at the first poll, when a new leader may have no response from any member yet.
-                if *polls % POLLS_PER_CLEANUP == 1 {
-                    self.abandon_waits_of(node, member);
-                }
+            let is_leader = *node.watch_leader().borrow() == Some(node.id());
+            for member in schedule.record_poll(if is_leader { node.silent_members() } else { BTreeSet::new() }) {
+                self.abandon_waits_of(node, member);
             }
         }
     }

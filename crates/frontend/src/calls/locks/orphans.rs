@@ -6,7 +6,6 @@
 //! At startup, a node cancels the waits of its earlier processes. The leader cancels the waits of members that stay
 //! down.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
@@ -16,12 +15,10 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use super::abandon::AbandonQueue;
+use super::cleanup_schedule::CleanupSchedule;
 use crate::validate::id_ranges::is_generated_by_node;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Number of polls between two cleanups for a member that stays down. Cleanup is repeated because a wait may have been
-/// in flight when the member stopped.
-const POLLS_PER_CLEANUP: u32 = 4;
 const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Spawns a task that cancels orphaned waits, and abandons those of `Lock` calls, until `stop` is canceled.
@@ -40,22 +37,15 @@ async fn run_cleanup(node: Node, own_client_id: u64) {
     let orphans =
         node.state().waiting_requests_of(|client| client != own_client_id && is_generated_by_node(client, id));
     cancel_waits(&node, orphans).await;
-    let mut polls_by_member = BTreeMap::new();
+    let mut schedule = CleanupSchedule::new(0);
     loop {
         tokio::time::sleep(POLL_INTERVAL).await;
-        if *node.watch_leader().borrow() != Some(id) || node.state().table_sizes().waits == 0 {
-            polls_by_member.clear();
-            continue;
-        }
-        let members = node.exited_members().await;
-        polls_by_member.retain(|member, _| members.contains(member));
-        for member in members {
-            let polls = polls_by_member.entry(member).and_modify(|polls| *polls += 1).or_insert(0_u32);
-            if polls.is_multiple_of(POLLS_PER_CLEANUP) {
-                let read = || node.state().waiting_requests_of(|client| is_generated_by_node(client, member));
-                let is_down = async { node.exited_members().await.contains(&member) };
-                cancel_waits(&node, orphaned_waits(read, is_down).await).await;
-            }
+        let must_probe = *node.watch_leader().borrow() == Some(id) && node.state().table_sizes().waits > 0;
+        let exited = if must_probe { node.exited_members().await } else { Vec::new() };
+        for member in schedule.record_poll(exited) {
+            let read = || node.state().waiting_requests_of(|client| is_generated_by_node(client, member));
+            let is_down = async { node.exited_members().await.contains(&member) };
+            cancel_waits(&node, orphaned_waits(read, is_down).await).await;
         }
     }
 }
