@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_consensus::RestoreOptions;
+use leasehold_consensus::{Readiness, RestoreOptions};
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1::answer::Answer;
 use leasehold_proto::v1::operation::Operation;
@@ -15,6 +15,7 @@ use crate::http2::FrameClient;
 use crate::server::{
     Server, ServerConfig, acquire_request, connect, eventually, expect_granted, wait_until_ready, with_timeout,
 };
+use crate::slow_disk::SlowDisks;
 use crate::stream::ConnectStream;
 use crate::three_nodes::{LinkState, ThreeNodeCluster};
 
@@ -57,6 +58,25 @@ async fn isolated_node_dismisses_its_connections_but_ends_no_stream() {
     let Answer::Acquire(response) = stream.next_response(1).await else { panic!("the acquire has failed") };
     expect_granted(response);
     assert_eq!(dismissals_after(server, async {}).await, [false; 3]);
+}
+
+#[tokio::test]
+async fn stuck_node_dismisses_its_connections_until_it_recovers() {
+    let disks = SlowDisks::default();
+    let server = ServerConfig { disks: disks.clone(), ..ServerConfig::default() }.start().await;
+    let mut leader = server.node.watch_leader();
+    assert!(leader.borrow_and_update().is_some());
+    let stall = async {
+        disks.pause([server.node.id()]);
+        let mut client = server.lock_client();
+        tokio::spawn(async move { client.acquire(acquire_request("a", None)).await });
+        eventually("not ready", || matches!(server.node.readiness(), Readiness::NotReady(_))).await;
+    };
+    assert_eq!(dismissals_after(&server, stall).await, [true; 3]);
+    assert!(!leader.has_changed().unwrap(), "the loss of its leader would also dismiss the connections");
+    disks.pause([]);
+    wait_until_ready(&server).await;
+    assert_eq!(dismissals_after(&server, async {}).await, [false; 3]);
 }
 
 #[tokio::test]

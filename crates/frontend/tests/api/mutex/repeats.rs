@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use leasehold_consensus::clock::deadline_after;
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
 use leasehold_proto::v1::mutex_service_client::MutexServiceClient;
@@ -143,6 +144,26 @@ async fn repeat_keeps_its_position_when_its_node_is_silent() {
     });
     repeat.unwrap();
     assert!(!behind.is_finished());
+}
+
+#[tokio::test]
+async fn waits_of_a_removed_member_are_cleaned_up() {
+    let nodes = ThreeNodeCluster::start(FrontendOptions::default()).await;
+    let (leader, follower) = (&nodes.leader.server, &nodes.follower.server);
+    let holder = lock(leader, long_lock_request("a")).await.unwrap();
+    let _with_id = spawn_lock(follower, request()).await;
+    let _without_id = spawn_lock(follower, long_lock_request("a")).await;
+    let behind = spawn_lock(leader, long_lock_request("a")).await;
+    // The member cannot clean up itself, and is removed before the leader finds it silent.
+    follower.node.shutdown().await;
+    assert_eq!(leader.node.state().holds_served_by(follower.node.id()).len(), 2);
+    assert!(leader.node.silent_members().is_empty());
+    leader.node.remove(follower.node.id(), true, deadline_after(leader.node.election_timeout())).await.unwrap();
+    // Without cleanup, the waits would last for 30 s.
+    sleep(Duration::from_secs(5)).await;
+    assert_eq!(leader.queue_length("a"), 1);
+    unlock(leader, &holder.handle).await.unwrap();
+    with_timeout(behind).await.unwrap().unwrap();
 }
 
 #[tokio::test]
