@@ -25,7 +25,7 @@ use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
 use super::release::recordable_exit_status;
 use super::{LockCalls, WaitRoom};
 use crate::auth::ClientContext;
-use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, SubmitReply, WaitPermit};
+use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, SubmitReply};
 use crate::calls::statistics::CountedCall;
 use crate::error::{CallError, CallResult};
 use crate::quota::WaitNeed;
@@ -206,17 +206,24 @@ impl LockCalls {
     }
 
     /// Submits a hold, and then waits for its grant or its loss.
-    async fn long_poll(&self, validated: ValidatedHold, time: CallTiming, client: ClientContext) -> CallResult<State> {
+    async fn long_poll(
+        &self,
+        mut validated: ValidatedHold,
+        time: CallTiming,
+        client: ClientContext,
+    ) -> CallResult<State> {
+        let room = std::mem::take(&mut validated.room);
         let ValidatedHold { ref hold, ttl_ms, poll_timeout, .. } = validated;
         let (request, is_renewal) = (hold.acquire.request, hold.token.is_some());
-        let need = if is_renewal { WaitNeed::Optional } else { WaitNeed::Required };
-        let permit = self.try_reserve_wait(&validated.room, &client, need);
         // Subscribe before submitting, because this node may apply the grant before the outcome arrives.
         let waiting = if is_renewal {
             None
         } else {
-            match self.subscribe_to_grant(&permit, request) {
-                Ok(subscription) => Some((subscription, hold.clone())),
+            let subscribed = self
+                .try_reserve_wait(&room, &client, WaitNeed::Required)
+                .and_then(|permit| Ok((permit, self.hold_subscribers.subscribe(SubscriptionKey::Request(request))?)));
+            match subscribed {
+                Ok((permit, subscription)) => Some((permit, subscription, hold.clone())),
                 Err(cause) => return Box::pin(self.hold_without_wait(validated, cause, time, client)).await,
             }
         };
@@ -235,11 +242,13 @@ impl LockCalls {
                     return Ok(self.lost_state_with_note(outcome, namespace, names));
                 }
                 let held = held_state(&granted, names, granted.left_ms, &client);
+                // Admission does not authorize a renewal. Only its outcome shows that the client may use room to wait.
+                let permit = self.try_reserve_wait(&room, &client, WaitNeed::Optional);
                 // The renewal is committed. If the call cannot wait (a limit or shutdown), respond immediately.
                 let (Ok(subscription), Ok(_)) = (subscription, &permit) else { return Ok(held) };
                 Ok(wait_for_loss(subscription, poll_deadline, held).await)
             }
-            (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((mut subscription, hold))) => {
+            (Ok(SubmitOutcome::Certain(Outcome::Queued(queued))), Some((_permit, mut subscription, hold))) => {
                 self.statistics.count_queued(counted, &names[0]);
                 Ok(match timeout_at(poll_deadline, subscription.wait_for_update()).await {
                     // Until it is renewed, `apply` assumes that the client has not received this grant (M117).
@@ -271,16 +280,6 @@ impl LockCalls {
             }
             (submitted, _) => self.hold_state(&pending, submitted, &client),
         }
-    }
-
-    /// Fails if the call has no permit, or if the node has no room for another wait.
-    pub(super) fn subscribe_to_grant(
-        &self,
-        permit: &CallResult<WaitPermit>,
-        request: RequestId,
-    ) -> CallResult<HoldSubscription> {
-        permit.as_ref().map_err(Clone::clone)?;
-        self.hold_subscribers.subscribe(SubscriptionKey::Request(request))
     }
 
     /// Serves an admitted request that could not start its wait because of `cause`.

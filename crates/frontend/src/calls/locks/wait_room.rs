@@ -27,7 +27,8 @@ impl WaitRoom {
 }
 
 impl LockCalls {
-    /// Applies the limits of the API, the principal and the memory.
+    /// Applies the limits of the API, the principal and the memory. The request must have been authorized: a denial
+    /// takes a read barrier, during which the client would use the room of others.
     pub(super) fn try_reserve_wait(
         &self,
         room: &WaitRoom,

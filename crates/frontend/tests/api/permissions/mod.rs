@@ -8,3 +8,4 @@ mod owner_overrides;
 mod probes;
 mod redaction;
 mod settings;
+mod wait_room;

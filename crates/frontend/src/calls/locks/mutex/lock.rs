@@ -22,7 +22,8 @@ use super::validity::Validity;
 use super::{busy, lost_error};
 use crate::auth::ClientContext;
 use crate::calls::context::{CallTiming, POLL_TIMEOUT_MAX, WaitPermit};
-use crate::calls::locks::{HoldUpdate, LockCalls, WaitRoom};
+use crate::calls::locks::hold_subscribers::HoldSubscription;
+use crate::calls::locks::{HoldUpdate, LockCalls, SubscriptionKey, WaitRoom};
 use crate::error::{CallError, CallResult};
 use crate::quota::WaitNeed;
 use crate::validate::{MutexHold, hold_wait};
@@ -58,6 +59,10 @@ struct RunningLock<'a> {
     options: LockOptions,
     hold: MutexHold,
     id: LockCallId,
+    may_wait: bool,
+    room: WaitRoom,
+    /// Reserved once the first request is admitted, and kept until the call ends.
+    permit: Option<WaitPermit>,
     /// Whether the caller chose the hold's id, so that other calls may serve the same hold.
     is_repeatable: bool,
     sent_count: Attempt,
@@ -86,19 +91,21 @@ impl LockCalls {
         let (may_wait, is_repeatable) = (!message.try_lock, !message.request_id.is_empty());
         let hold = MutexHold::new(message, || random::rng().random(), client.address)?;
         self.context.ping()?;
-        let permit = may_wait.then(|| self.try_reserve_wait(&room, &client, WaitNeed::Required));
         let mut call = RunningLock {
             calls: self,
             client,
             options,
             hold,
             id: LockCallId(random::rng().random()),
+            may_wait,
+            room,
+            permit: None,
             is_repeatable,
             sent_count: 0,
             has_waited: false,
             needs_cleanup: false,
         };
-        match call.acquire(permit.as_ref()).await {
+        match call.acquire().await {
             Ok(OwnGrant { token, slot, validity }) => {
                 call.needs_cleanup = false;
                 Ok(v1::MutexLockResponse {
@@ -131,15 +138,14 @@ impl LockCalls {
 }
 
 impl RunningLock<'_> {
-    /// Returns a grant that is still valid, and whose client is still waiting for it. `permit` is `None` for a
-    /// try-lock.
-    async fn acquire(&mut self, permit: Option<&CallResult<WaitPermit>>) -> CallResult<OwnGrant> {
-        let mut grant = self.wait_for_grant(permit).await?;
+    /// Returns a grant that is still valid, and whose client is still waiting for it.
+    async fn acquire(&mut self) -> CallResult<OwnGrant> {
+        let mut grant = self.wait_for_grant().await?;
         // The command took long to commit. A client that does short work without renewing expects the TTL that it
         // requested.
         if grant.validity.left() < Duration::from_millis(self.hold.ttl_ms * FRESH_TTL_PERCENT / 100) {
-            grant = match Box::pin(self.send(Wait::Try, Some(grant.token), None)).await? {
-                (State::Held(held), sent_at) => self.own_grant(&held, sent_at),
+            grant = match Box::pin(self.send(Wait::Try, Some(grant.token))).await? {
+                (State::Held(held), sent_at, _) => self.own_grant(&held, sent_at),
                 _ => return Err(GRANT_ENDED),
             };
         }
@@ -155,23 +161,13 @@ impl RunningLock<'_> {
 
     /// The last request is a try-lock, which either confirms a grant or leaves the queue. So is the first one if there
     /// is no room to wait.
-    async fn wait_for_grant(&mut self, permit: Option<&CallResult<WaitPermit>>) -> CallResult<OwnGrant> {
+    async fn wait_for_grant(&mut self) -> CallResult<OwnGrant> {
         loop {
-            // Subscribe before submitting, because this node may apply the grant before the outcome arrives.
-            let permit = permit.filter(|_| !has_passed(self.options.wait_end));
-            let subscribed = permit.map(|permit| self.calls.subscribe_to_grant(permit, self.hold.request));
-            let (subscription, no_room) = match subscribed.transpose() {
-                Ok(subscription) => (subscription, None),
-                Err(CallError::Stopping) => return Err(CallError::Stopping),
-                Err(cause) => (None, Some(cause)),
-            };
-            let wait = if subscription.is_some() { self.queue_wait() } else { Wait::Try };
+            let wait = if self.has_time_to_wait() { self.queue_wait() } else { Wait::Try };
             // Boxed, so that a waiting call does not keep this memory.
-            let (state, sent_at) = match Box::pin(self.send(wait, None, no_room)).await {
+            let (state, sent_at, subscription) = match Box::pin(self.send(wait, None)).await {
                 Ok(sent) => sent,
-                Err(CallError::RateLimited { .. }) if wait != Wait::Try && !has_passed(self.options.wait_end) => {
-                    continue;
-                }
+                Err(CallError::RateLimited { .. }) if self.room.is_available() && self.has_time_to_wait() => continue,
                 Err(denied @ CallError::Denied(_)) => return Err(denied),
                 // The deadline cut the last request short. The lock was busy until then.
                 Err(_) if self.has_waited && has_passed(self.options.wait_end) => return Err(self.busy_error(None)),
@@ -194,6 +190,18 @@ impl RunningLock<'_> {
         }
     }
 
+    fn has_time_to_wait(&self) -> bool {
+        self.may_wait && !has_passed(self.options.wait_end)
+    }
+
+    /// Fails if there is no room for this call to wait.
+    fn subscribe_to_grant(&mut self) -> CallResult<HoldSubscription> {
+        if self.permit.is_none() {
+            self.permit = Some(self.calls.try_reserve_wait(&self.room, &self.client, WaitNeed::Required)?);
+        }
+        self.calls.hold_subscribers.subscribe(SubscriptionKey::Request(self.hold.request))
+    }
+
     /// Returns how long one request keeps the queue position. Where cleanup cannot shorten that, the TTL limits it.
     fn queue_wait(&self) -> Wait {
         let state = self.calls.context.state();
@@ -202,14 +210,13 @@ impl RunningLock<'_> {
         hold_wait(wait_ms, state.limits(&self.hold.namespace).wait_ms_max)
     }
 
-    /// Sends the next request of the hold. Returns its outcome, and the time from which a TTL in that counts.
-    /// `no_room` is why the request cannot wait, although the caller wants to.
+    /// Sends the next request of the hold. Returns its outcome, the time from which a TTL in that counts, and a
+    /// subscription if the request could wait.
     async fn send(
         &mut self,
         wait: Wait,
         token: Option<FencingToken>,
-        no_room: Option<CallError>,
-    ) -> CallResult<(State, Instant)> {
+    ) -> CallResult<(State, Instant, Option<HoldSubscription>)> {
         let Self { calls, client, .. } = *self;
         self.sent_count += 1;
         let time = CallTiming::start_step(self.options.deadline, calls.context.options());
@@ -217,23 +224,25 @@ impl RunningLock<'_> {
             let state = calls.context.state();
             calls.prepare_hold(&state, self.command(wait, token, state.level()), Duration::ZERO, &client)?
         };
-        let throttle_max = match wait {
-            Wait::Try => Duration::ZERO,
-            Wait::For { .. } => self.options.wait_end.map_or(POLL_TIMEOUT_MAX, time_until).min(POLL_TIMEOUT_MAX),
+        let throttle_max = if wait != Wait::Try && self.room.is_available() {
+            self.options.wait_end.map_or(POLL_TIMEOUT_MAX, time_until).min(POLL_TIMEOUT_MAX)
+        } else {
+            Duration::ZERO
         };
         // There is no cleanup until here, because it would let a rejected client write to the log.
         let time = calls.admit_hold(&mut validated, throttle_max, time, &client).await?;
         let needed_cleanup = std::mem::replace(&mut self.needs_cleanup, true);
-        let state = match no_room {
-            None => calls.run_hold(validated, time, client).await,
-            Some(cause) => Box::pin(calls.hold_without_wait(validated, cause, time, client)).await,
+        // Subscribe before submitting, because this node may apply the grant before the outcome arrives.
+        let (state, subscription) = match (wait != Wait::Try).then(|| self.subscribe_to_grant()).transpose() {
+            Ok(subscription) => (calls.run_hold(validated, time, client).await, subscription),
+            Err(cause) => (Box::pin(calls.hold_without_wait(validated, cause, time, client)).await, None),
         };
         self.needs_cleanup = match state {
             Ok(State::Held(_) | State::Waiting(_)) | Err(CallError::Submit(SubmitError::OutcomeUnknown)) => true,
             Ok(State::Lost(_) | State::Refused(_)) => false,
             Err(_) => needed_cleanup,
         };
-        Ok((state?, time.started_at()))
+        Ok((state?, time.started_at(), subscription))
     }
 
     fn command(&self, wait: Wait, token: Option<FencingToken>, level: u32) -> Hold {
