@@ -39,7 +39,7 @@ func (t *Transport) guardRead(a *Address, cancel context.CancelCauseFunc) (stop 
 	if s == nil {
 		return func() {}
 	}
-	s.reads[&cancel] = struct{}{}
+	s.reads[&cancel], s.wasUsed = struct{}{}, true
 	s.startChecks(t.now())
 	return func() {
 		t.mu.Lock()
@@ -51,8 +51,16 @@ func (t *Transport) guardRead(a *Address, cancel context.CancelCauseFunc) (stop 
 
 func (s *socket) isBusy() bool { return len(s.calls)+len(s.reads) > 0 }
 
+func (s *socket) needsChecks() bool {
+	for _, c := range s.calls {
+		if !c.IsQuiet {
+			return true
+		}
+	}
+	return len(s.reads) > 0
+}
+
 func (s *socket) startChecks(now time.Duration) {
-	s.wasUsed = true
 	if s.phase != phaseOpen || !s.liveness.OnBusy(now) {
 		return
 	}
@@ -71,7 +79,7 @@ func (s *socket) checkLiveness() {
 		return
 	}
 	now := t.now()
-	switch s.liveness.Check(now, s.isBusy()) {
+	switch s.liveness.Check(now, s.needsChecks()) {
 	case selection.Ping:
 		s.pingedAt, s.hasPing = now, true
 		s.notifyWriter()

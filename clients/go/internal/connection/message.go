@@ -23,11 +23,7 @@ type reply struct {
 // appendCall appends r as one element of the JSON array that makes up a client message.
 func appendCall(b []byte, n int64, r *Request) []byte {
 	b = strconv.AppendInt(append(b, `{"n":`...), n, 10)
-	if r.Path == HoldPath {
-		b = append(b, `,"call":"hold","body":`...)
-	} else {
-		b = append(b, `,"call":"release","body":`...)
-	}
+	b = append(append(append(b, `,"call":"`...), r.Path[len(pathPrefix):]...), `","body":`...)
 	return append(r.AppendBody(b), '}')
 }
 

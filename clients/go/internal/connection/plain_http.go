@@ -42,6 +42,8 @@ func (t *Transport) post(c *Call) {
 		t.mu.Lock()
 		switch {
 		case c.isCancelled:
+		case err != nil && c.Path == LossPath: // a proxy may have ended it
+			failAll([]*Call{c}, ErrInterrupted)
 		case err != nil:
 			// Retry the upgrade soon: it may have failed for the same reason, or the node may come back with a newer version.
 			if retryAt := time.Now().Add(selection.ReconnectInterval); retryAt.Before(a.nextUpgradeAt) {
@@ -60,7 +62,7 @@ func (t *Transport) post(c *Call) {
 }
 
 func (t *Transport) exchange(ctx context.Context, a *Address, r *Request) (plainReply, error) {
-	if r.Wait == 0 {
+	if !r.isLongPoll() {
 		select {
 		case a.shortRequestSlots <- struct{}{}:
 			defer func() { <-a.shortRequestSlots }()

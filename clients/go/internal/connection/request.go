@@ -8,22 +8,26 @@ import (
 	"leasehold/internal/selection"
 )
 
-// The paths of the two calls of a hold.
-const HoldPath, ReleasePath = "/v1/hold", "/v1/release"
+// The paths of the calls of a hold. On a WebSocket, a call is named by what follows pathPrefix.
+const (
+	pathPrefix                      = "/v1/"
+	HoldPath, LossPath, ReleasePath = pathPrefix + "hold", pathPrefix + "await-loss", pathPrefix + "release"
+)
 
-// Request is a hold or release request. It is immutable.
+// Request is one call of a hold. It is immutable.
 type Request struct {
 	Path   string
 	Kind   selection.Request
 	SentAt time.Duration
 
 	ID      string
-	Params  []byte // output of Params.Encode; nil for a release
+	Params  []byte // output of Params.Encode; only for HoldPath
 	TTL     time.Duration
 	Attempt int
 	Token   int64
 	HasWait bool
 	Wait    time.Duration // long-poll duration: how long the node may delay its response
+	IsQuiet bool          // no response is needed soon, so the request starts no liveness checks
 
 	ExitStatus string // of the work under the locks, as a JSON number; empty unless a release reports one
 }
@@ -41,6 +45,9 @@ type Lock struct {
 	Name, Mode     string
 	Permits, Limit int
 }
+
+// isLongPoll reports whether the node may delay its response.
+func (r *Request) isLongPoll() bool { return r.Wait > 0 || r.Path == LossPath }
 
 // sizeBound returns an upper bound on the request's encoded size in a WebSocket message.
 func (r *Request) sizeBound() int { return len(r.Params) + 216 }

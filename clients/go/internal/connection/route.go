@@ -47,6 +47,9 @@ func (t *Transport) onError(a *Address, e selection.Error, kind selection.Reques
 }
 
 func (t *Transport) onResponse(c *Call, response *Response, now time.Duration) {
+	if c.Path == LossPath { // its response does not show whether the node can serve locks
+		return
+	}
 	if response.isResult() || t.onError(c.Address, response.Error(), c.Kind, c.SentAt, now) == selection.Final {
 		t.pool.OnSuccess(c.Address, now)
 	}
@@ -69,13 +72,13 @@ func (t *Transport) afterFailure(a *Address, reconnect bool) {
 	t.publishRoute()
 }
 
-// onRole handles the "leader" field of a message.
-func (t *Transport) onRole(s *socket, isLeader bool, now time.Duration) {
+// onRole handles the "leader" field of a message. Only a client that releases locks gains from the leader, so others stay at a follower.
+func (t *Transport) onRole(s *socket, isLeader, hasRelease bool, now time.Duration) {
 	if s.isRetired {
 		return
 	}
 	previous := t.pool.Current()
-	search := t.pool.OnRole(s.address, isLeader, now)
+	search := (isLeader || hasRelease) && t.pool.OnRole(s.address, isLeader, now)
 	current := t.pool.Current()
 	if s.address != current && !s.wasUsed {
 		s.retire()

@@ -150,7 +150,7 @@ func (s *socket) onOpen(connection io.Writer) {
 	s.transport.publishRoute()
 	s.startWriter(connection)
 	now := s.transport.now()
-	if s.liveness = selection.NewLiveness(now - s.startedAt); s.isBusy() {
+	if s.liveness = selection.NewLiveness(now - s.startedAt); s.needsChecks() {
 		s.startChecks(now)
 	}
 }
@@ -158,7 +158,7 @@ func (s *socket) onOpen(connection io.Writer) {
 func (s *socket) dispatch(m *message) {
 	t, now := s.transport, s.transport.now()
 	t.mu.Lock()
-	roundTrip := selection.Never
+	roundTrip, hasRelease := selection.Never, false
 	for i := range m.replies {
 		r := &m.replies[i]
 		r.call, s.hasResponded = s.calls[r.callNumber], true
@@ -170,6 +170,7 @@ func (s *socket) dispatch(m *message) {
 		} else if r.call != nil {
 			roundTrip = min(roundTrip, now-r.call.SentAt)
 			t.onResponse(r.call, &r.response, now)
+			hasRelease = hasRelease || r.call.Path == ReleasePath
 			if r.call.HasWaiter {
 				s.wokenCount++
 			}
@@ -179,7 +180,7 @@ func (s *socket) dispatch(m *message) {
 	if len(m.replies) > 0 {
 		s.checkIdle()
 	}
-	t.onRole(s, m.isLeader, now)
+	t.onRole(s, m.isLeader, hasRelease, now)
 	t.mu.Unlock()
 
 	s.delayWrites()
@@ -225,7 +226,9 @@ func (s *socket) enqueue(c *Call) {
 	s.calls[c.callNumber] = c
 	s.queue = append(s.queue, c)
 	s.hasRenewal = s.hasRenewal || c.Token != 0
-	s.startChecks(c.SentAt)
+	if s.wasUsed = true; !c.IsQuiet {
+		s.startChecks(c.SentAt)
+	}
 }
 
 // takeCalls removes all calls and returns them in the order they were queued.

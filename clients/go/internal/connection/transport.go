@@ -112,6 +112,13 @@ func (t *Transport) Cancel(c *Call) {
 	}
 }
 
+// ShareConnection reports whether two calls were sent on the same WebSocket, or as plain requests to the same address.
+func (t *Transport) ShareConnection(a, b *Call) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return a.Address == b.Address && a.socket == b.socket
+}
+
 // OnOverdue records that a call has timed out. Its response is still delivered.
 func (t *Transport) OnOverdue(c *Call, now time.Duration) {
 	t.mu.Lock()
@@ -166,7 +173,7 @@ func (t *Transport) assign(c *Call) *socket {
 // reroute assigns a call that has not been sent yet. A long poll goes back to its hold instead, because it may now be subject to the limit
 // on long polls. So does a call whose host has changed.
 func (t *Transport) reroute(c *Call) {
-	if c.Wait > 0 || c.Address.Host != t.pool.Current().Host {
+	if c.isLongPoll() || c.Address.Host != t.pool.Current().Host {
 		c.socket = nil
 		failAll([]*Call{c}, ErrInterrupted)
 	} else if s := t.assign(c); s != nil {

@@ -100,7 +100,10 @@ func (c *call) OnResponse(response *connection.Response, now time.Duration) {
 	defer h.unlockAndLogAsync()
 	wasSettled := h.isSettled
 	h.removeCall(c, now)
-	h.responder = c.Address
+	if c.request != h.machine.lossPoll {
+		h.responder = c.Address
+		h.endLossPollUnlessBeside(c)
+	}
 	h.machine.onResponse(c.request.number, *response, now)
 	h.step(now)
 	wakesGoroutine := h.isSettled != wasSettled || h.machine.isDone && h.doneWaiters > 0
@@ -230,6 +233,15 @@ func (h *Hold) removeCall(c *call, now time.Duration) {
 	h.checkLoss(now)
 }
 
+// endLossPollUnlessBeside ends a loss poll on another connection than the one that has just responded. Nothing checks that it is alive.
+func (h *Hold) endLossPollUnlessBeside(answered *call) {
+	for _, c := range h.calls {
+		if c.request == h.machine.lossPoll && !h.client.transport.ShareConnection(&c.Call, &answered.Call) {
+			h.machine.endLossPoll()
+		}
+	}
+}
+
 // checkPause notifies the state machine if the scheduler's wake-up is overdue. A step must follow.
 func (h *Hold) checkPause(now time.Duration) {
 	if now-selection.Pause > h.wakeAt {
@@ -316,7 +328,7 @@ func (h *Hold) followRoute() {
 		if !h.isSettled { // just granted: pass the slot to the next waiter
 			client.longPollSlots.release(&h.longPollTicket, selection.LongPollsMax)
 		}
-		// Held locks may use only half of the slots, because their long polls merely detect a loss sooner.
+		// Held locks may use only half of the slots, because their loss polls merely detect a loss sooner.
 		m.mayLongPoll = client.longPollSlots.tryAcquire(&h.longPollTicket, selection.LongPollsMax/2)
 	}
 }
@@ -328,7 +340,7 @@ func (h *Hold) releaseSlots() {
 	} else if m.state != Waiting || m.isQueued() {
 		h.client.startSlots.release(&h.startTicket, h.startSlotLimit())
 	}
-	if m.state != Waiting && (m.current == nil || m.current.Wait == 0) {
+	if m.state != Waiting && m.lossPoll == nil {
 		h.client.longPollSlots.release(&h.longPollTicket, selection.LongPollsMax)
 	}
 }

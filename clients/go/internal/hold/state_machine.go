@@ -29,10 +29,15 @@ const (
 	longPollWaitDivisor, longPollWaitMax = 6, 10 * time.Second
 	// A response is overdue TTL/responseTimeoutDivisor (at most responseTimeoutMax) after the long poll should have ended.
 	responseTimeoutDivisor, responseTimeoutMax = 12, 2500 * time.Millisecond
-	// Upper bound on the delay before a renewal. The delay lets a briefly held lock avoid renewals altogether.
-	renewalDelayMax = time.Second
-	retryDelayMin   = 50 * time.Millisecond
-	inFlightMax     = 4
+	// A renewal is due after 1/renewalDivisor of the lease, at most renewalIntervalMax. With the stop margin, that leaves time for an
+	// outage of half the TTL, and for a retry after it.
+	renewalDivisor, renewalIntervalMax = 4, 10 * time.Second
+	// A lock that is held for less than this needs no loss poll.
+	lossPollDelay = 250 * time.Millisecond
+	// A waiter with this many requests ahead of it, after a whole long poll, is not about to be granted.
+	quietAheadMin = 2
+	retryDelayMin = 50 * time.Millisecond
+	inFlightMax   = 4
 	// The longest TTL that a queued hold requests. If this process never receives the grant, the locks are blocked for that long.
 	queuedTTLMax = 30 * time.Second
 )
@@ -81,6 +86,10 @@ type stateMachine struct {
 	lastCompleted *request   // the newest request, if it succeeded; determines when the next one is due
 	sendAt        time.Duration
 
+	// The request that a node answers once the locks are lost. It is not in inFlight, and never times out.
+	lossPoll   *request
+	lossPollAt time.Duration // when to open one; never until the next successful renewal
+
 	isNodeResponsive bool // the node has responded, so long polls may be sent to it
 	failureCount     int
 	wasSilent        bool // a connection has failed its liveness check since the last response; a new one may work
@@ -104,7 +113,7 @@ func newStateMachine(id string, params []byte, ttl time.Duration, addressCount i
 	return stateMachine{
 		id: id, params: params, addressCount: addressCount, mayQueue: mayQueue, ttl: ttl.Truncate(time.Millisecond),
 		mayStart: true, mayLongPoll: true,
-		sendAt: now, startedAt: now, leaseEndsAt: now, waitDeadline: waitDeadline, unreachableAt: never,
+		sendAt: now, startedAt: now, leaseEndsAt: now, waitDeadline: waitDeadline, unreachableAt: never, lossPollAt: never,
 	}
 }
 
@@ -115,10 +124,36 @@ func (m *stateMachine) nextRequest(now time.Duration) *request {
 		m.retry(now)
 	}
 	m.checkDeadlines(now)
-	if m.isDone || m.current != nil || now < m.dueAt() {
-		return nil
+	switch {
+	case m.isDone:
+	case m.current == nil && now >= m.dueAt():
+		return m.startRequest(now)
+	case now >= m.lossPollDueAt():
+		return m.startLossPoll(now)
 	}
-	return m.startRequest(now)
+	return nil
+}
+
+func (m *stateMachine) lossPollDueAt() time.Duration {
+	if !m.mayLongPoll {
+		return never
+	}
+	return m.lossPollAt
+}
+
+func (m *stateMachine) startLossPoll(now time.Duration) *request {
+	m.requestCount++
+	poll := connection.Request{Path: connection.LossPath, ID: m.id, Token: m.tokens[0], SentAt: now, IsQuiet: true}
+	m.lossPoll, m.lossPollAt = &request{number: m.requestCount, Request: poll}, never
+	return m.lossPoll
+}
+
+// endLossPoll leaves it to the next successful renewal to open another poll. When a node fails, its holders therefore reconnect one after
+// another, the most urgent first.
+func (m *stateMachine) endLossPoll() { m.lossPoll, m.lossPollAt = nil, never }
+
+func (m *stateMachine) isLossPoll(number int) bool {
+	return m.lossPoll != nil && m.lossPoll.number == number
 }
 
 // wakeAt returns when nextRequest must be called again if no response arrives first.
@@ -129,7 +164,7 @@ func (m *stateMachine) wakeAt() time.Duration {
 	}
 	switch {
 	case m.state == Held:
-		return min(earliest, m.localDeadline)
+		return min(earliest, m.localDeadline, m.lossPollDueAt())
 	case m.state == Waiting:
 		return min(earliest, m.giveUpAt(), m.unreachableAt)
 	case m.isReleaseSent && m.current == nil:
@@ -151,10 +186,11 @@ func (m *stateMachine) dueAt() time.Duration {
 		return max(m.sendAt, m.notBefore)
 	case m.isConfirming:
 		return m.lastCompleted.SentAt
+	case m.state == Held:
+		lease := m.localDeadline - m.lastCompleted.SentAt
+		return m.lastCompleted.SentAt + min(lease/renewalDivisor, renewalIntervalMax).Truncate(time.Millisecond)
 	case !m.mayLongPoll:
 		return m.lastCompleted.SentAt + m.longPollWait()
-	case m.state == Held:
-		return m.lastCompleted.SentAt + min(m.ttl/responseTimeoutDivisor, renewalDelayMax)
 	case m.lastCompleted.Wait > 0:
 		return m.lastCompleted.SentAt + retryDelayMin // avoid a busy loop if the node responded without waiting
 	}
@@ -217,6 +253,12 @@ func (m *stateMachine) release(now time.Duration) {
 // onResponse handles the response to the request with the given number.
 func (m *stateMachine) onResponse(number int, resp connection.Response, now time.Duration) {
 	m.checkDeadlines(now)
+	if m.isLossPoll(number) {
+		if m.endLossPoll(); resp.Status == http.StatusOK && resp.State == "lost" {
+			m.onLoss(resp, now)
+		}
+		return
+	}
 	r := m.findInFlight(number)
 	if r == nil {
 		return
@@ -253,6 +295,9 @@ func (m *stateMachine) requestKind() selection.Request {
 
 // onFailure records that a request failed or got an unusable response. If it was the current request, the hold retries.
 func (m *stateMachine) onFailure(number int, failure connection.Failure, now time.Duration) {
+	if m.isLossPoll(number) {
+		m.endLossPoll()
+	}
 	r := m.findInFlight(number)
 	if r == nil {
 		return
@@ -268,6 +313,9 @@ func (m *stateMachine) onFailure(number int, failure connection.Failure, now tim
 // onInterrupted handles a dropped connection by retrying, without counting a failure.
 func (m *stateMachine) onInterrupted(r *request, now time.Duration) {
 	m.inFlight = slices.DeleteFunc(m.inFlight, func(other *request) bool { return other == r })
+	if r == m.lossPoll {
+		m.endLossPoll()
+	}
 	if r != m.current {
 		return
 	}
@@ -293,7 +341,7 @@ func (m *stateMachine) onPause(now time.Duration) {
 
 // isInFlight reports whether a response to r would still be accepted.
 func (m *stateMachine) isInFlight(r *request) bool {
-	return slices.Contains(m.inFlight, r)
+	return r == m.lossPoll || slices.Contains(m.inFlight, r)
 }
 
 func (m *stateMachine) findInFlight(number int) *request {
@@ -316,9 +364,11 @@ func (m *stateMachine) startRequest(now time.Duration) *request {
 		m.holdAttempts++
 		m.leaseEndsAt = now + m.ttl
 		r.Path, r.Params, r.TTL, r.Attempt = connection.HoldPath, m.params, m.nextTTL(), m.holdAttempts
-		r.Wait, r.HasWait = m.nextWait(), m.mayQueue || m.tokens != nil
 		if m.tokens != nil {
 			r.Token = m.tokens[0]
+		} else if m.mayQueue {
+			r.Wait, r.HasWait = m.nextWait(), true
+			r.IsQuiet = r.Wait > 0 && m.lastCompleted != nil && m.lastCompleted.Wait > 0 && m.response.Ahead >= quietAheadMin
 		}
 	}
 	r.overdueAt = now + r.Wait + m.responseTimeout()
@@ -340,7 +390,7 @@ func (m *stateMachine) nextTTL() time.Duration {
 // nextWait returns the long-poll duration for the next request. It is 0 until the node has responded, so that an unresponsive node is
 // detected quickly.
 func (m *stateMachine) nextWait() time.Duration {
-	if m.isNodeResponsive && m.mayLongPoll && !m.isStateStale && !m.isConfirming && (m.mayQueue || m.tokens != nil) {
+	if m.isNodeResponsive && m.mayLongPoll && !m.isStateStale && !m.isConfirming {
 		return m.longPollWait().Truncate(time.Millisecond)
 	}
 	return 0
@@ -364,8 +414,7 @@ func (m *stateMachine) onHoldResponse(r *request, resp connection.Response, now 
 		}
 		m.recordSuccess(r)
 	case resp.State == "lost":
-		m.response = resp
-		m.terminate(Lost, cmp.Or(resp.Reason, "unknown"), now, false)
+		m.onLoss(resp, now)
 	case resp.State == "refused" && m.state == Waiting:
 		m.response = resp
 		m.terminate(Refused, cmp.Or(resp.Reason, "held"), now, m.holdAttempts > 1)
@@ -373,6 +422,11 @@ func (m *stateMachine) onHoldResponse(r *request, resp connection.Response, now 
 		return false
 	}
 	return true
+}
+
+func (m *stateMachine) onLoss(resp connection.Response, now time.Duration) {
+	m.response = resp
+	m.terminate(Lost, cmp.Or(resp.Reason, "unknown"), now, false)
 }
 
 func (m *stateMachine) onGrant(r *request, resp connection.Response, now time.Duration) bool {
@@ -394,7 +448,9 @@ func (m *stateMachine) onGrant(r *request, resp connection.Response, now time.Du
 			m.recordSuccess(r)
 			return true
 		}
-		m.slots = resp.Slots
+		m.slots, m.lossPollAt = resp.Slots, now+lossPollDelay
+	} else if m.lossPoll == nil {
+		m.lossPollAt = min(m.lossPollAt, now)
 	}
 	m.state, m.tokens, m.localDeadline = Held, tokens, max(m.localDeadline, localDeadline)
 	m.recordSuccess(r)
@@ -445,12 +501,17 @@ func (m *stateMachine) recordFailure(r *request, failure connection.Failure) {
 // retry schedules the request after a failed one. After as many failures as there are addresses, it backs off exponentially.
 func (m *stateMachine) retry(now time.Duration) {
 	m.current, m.lastCompleted, m.isNodeResponsive = nil, nil, false
+	m.endLossPoll() // its node may be the one that has failed
 	m.failureCount++
 	m.unreachableAt = min(m.unreachableAt, now+selection.Unreachable)
 	m.sendAt = now
 	if m.failureCount%m.addressCount == 0 {
 		rounds := min(m.failureCount/m.addressCount-1, 10)
-		m.sendAt += min(retryDelayMin<<rounds, m.responseTimeout())
+		longest := m.responseTimeout()
+		if m.state == Held {
+			longest /= 2
+		}
+		m.sendAt += min(retryDelayMin<<rounds, longest)
 	}
 }
 
@@ -458,6 +519,7 @@ func (m *stateMachine) retry(now time.Duration) {
 func (m *stateMachine) terminate(state State, reason string, now time.Duration, mustRelease bool) {
 	m.state, m.reason = state, reason
 	m.inFlight, m.current, m.lastCompleted = nil, nil, nil
+	m.endLossPoll()
 	m.isReleasing, m.mayStart, m.sendAt, m.failureCount = true, true, now, 0
 	if !mustRelease || m.holdAttempts == 0 {
 		m.finish()
@@ -466,4 +528,5 @@ func (m *stateMachine) terminate(state State, reason string, now time.Duration, 
 
 func (m *stateMachine) finish() {
 	m.isDone, m.inFlight, m.current = true, nil, nil
+	m.endLossPoll()
 }

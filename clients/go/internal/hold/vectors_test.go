@@ -1,6 +1,7 @@
 package hold
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -23,10 +24,13 @@ type step struct {
 		Timeout *int64 `json:"timeout_ms"`
 		Locks   json.RawMessage
 		Delay   int64 `json:"delay_ms"`
+		// Whether the script lists the loss polls.
+		LossPolls bool `json:"loss_polls"`
 	}
 	Sends   *expectedRequest
 	Answers *struct {
 		Send   int
+		To     string
 		Failed string
 		Status int
 		Body   json.RawMessage
@@ -44,8 +48,9 @@ type step struct {
 }
 
 type expectedRequest struct {
-	Path string
-	Body map[string]any
+	Path  string
+	Body  map[string]any
+	Quiet bool
 }
 
 // vectorRunner runs a test vector against the state machine.
@@ -55,7 +60,8 @@ type vectorRunner struct {
 	machine         stateMachine
 	unchecked       []*request // requests not yet matched by a "sends" step
 	sent            []*request
-	inFlight        []*request
+	inFlight        []*request // without the loss polls
+	listsLossPolls  bool
 }
 
 func (runner *vectorRunner) runStep(s step) error {
@@ -68,6 +74,7 @@ func (runner *vectorRunner) runStep(s step) error {
 		return fmt.Errorf("unexpected request %+v", runner.unchecked[0])
 	case s.Start != nil:
 		deadline := never
+		runner.listsLossPolls = s.Start.LossPolls
 		if s.Start.Timeout != nil {
 			deadline = runner.clock.now() + milliseconds(*s.Start.Timeout)
 		}
@@ -78,8 +85,11 @@ func (runner *vectorRunner) runStep(s step) error {
 		runner.machine.notBefore = runner.clock.now() + milliseconds(*s.Delay)
 	case s.Answers != nil:
 		candidates := runner.inFlight
-		if s.Answers.Send != 0 {
-			candidates = slices.DeleteFunc(slices.Clone(runner.sent), func(r *request) bool { return r.Attempt != s.Answers.Send })
+		if s.Answers.Send != 0 || s.Answers.To != "" {
+			isOther := func(r *request) bool {
+				return r.Attempt != s.Answers.Send || r.Path != cmp.Or(s.Answers.To, connection.HoldPath)
+			}
+			candidates = slices.DeleteFunc(slices.Clone(runner.sent), isOther)
 		}
 		r := candidates[len(candidates)-1]
 		runner.inFlight = slices.DeleteFunc(runner.inFlight, func(other *request) bool { return other == r })
@@ -107,7 +117,9 @@ func (runner *vectorRunner) runStep(s step) error {
 	}
 	now := runner.clock.now()
 	for r := runner.machine.nextRequest(now); r != nil; r = runner.machine.nextRequest(now) {
-		runner.unchecked = append(runner.unchecked, r)
+		if r.Path != connection.LossPath || runner.listsLossPolls {
+			runner.unchecked = append(runner.unchecked, r)
+		}
 	}
 	return nil
 }
@@ -119,13 +131,15 @@ func (runner *vectorRunner) checkRequest(want expectedRequest) error {
 	r := runner.unchecked[0]
 	runner.unchecked = runner.unchecked[1:]
 	runner.sent = append(runner.sent, r)
-	runner.inFlight = append(runner.inFlight, r)
+	if r.Path != connection.LossPath {
+		runner.inFlight = append(runner.inFlight, r)
+	}
 	text := r.AppendBody(nil)
 	var body map[string]any
 	if err := json.Unmarshal(text, &body); err != nil {
 		return err
 	}
-	got := expectedRequest{Path: r.Path, Body: map[string]any{}}
+	got := expectedRequest{Path: r.Path, Body: map[string]any{}, Quiet: r.IsQuiet}
 	for field := range want.Body {
 		got.Body[field] = body[field]
 	}
