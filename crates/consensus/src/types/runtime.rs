@@ -105,8 +105,11 @@ impl AsyncRuntime for Runtime {
         Self(TokioRuntime::new(threads))
     }
 
+    /// Only openraft's conformance suite calls this. It polls ready channels once, and expects them to be ready. tokio
+    /// reports them as pending after 128 operations without a yield, and whether the suite yields in time depends on
+    /// the scheduling of its threads. `future` has its thread to itself, so it starves no task without that budget.
     fn block_on<F: Future<Output = T>, T>(&mut self, future: F) -> T {
-        self.0.block_on(future)
+        self.0.block_on(tokio::task::coop::unconstrained(future))
     }
 
     async fn spawn_blocking<F: FnOnce() -> T + Send + 'static, T: Send + 'static>(work: F) -> io::Result<T> {
@@ -116,6 +119,7 @@ impl AsyncRuntime for Runtime {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt;
     use openraft::testing::runtime::Suite;
 
     use super::*;
@@ -124,5 +128,16 @@ mod tests {
     fn runtime_passes_openraft_conformance_suite() {
         let mut runtime = Runtime::new(1);
         Suite::<Runtime>::test_all_on(&mut runtime);
+    }
+
+    #[test]
+    fn ready_channel_stays_ready_in_a_future_that_never_yields() {
+        let (sender, mut receiver) = tokio::sync::watch::channel(0);
+        Runtime::new(1).block_on(async {
+            for number in 0..1_000 {
+                sender.send_replace(number);
+                assert!(receiver.changed().now_or_never().is_some(), "change {number}");
+            }
+        });
     }
 }
