@@ -15,9 +15,9 @@ const HEAL: &str = "heal";
 /// A change that a verb has made.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JournalEntry {
-    /// When it was known to be in effect.
+    /// When it was known to be in effect, or when a restart began.
     pub at: SystemTime,
-    /// The verb that describes the effect. It is `up` for the start of a node that was down, also by `restart`. It is
+    /// The verb that describes the effect. It is `up` for every start of a node, also at the end of `restart`. It is
     /// `heal` for the end of a fault, also by `delay 2 0`: see [`Self::heals`].
     pub verb: String,
     /// The nodes that were affected. Never empty.

@@ -67,11 +67,10 @@ impl ClusterDir {
         let _lock = self.lock().await?;
         self.reload_settings()?;
         self.apply_env_variables()?;
-        let (down, alive): (Vec<_>, Vec<_>) = ids.iter().partition(|id| self.state(**id) == State::Exited);
+        self.record("restart", &self.ids_not_in(State::Exited, ids))?;
         self.terminate(ids).await?;
         self.start(ids).await?;
-        self.record("up", &down)?;
-        self.record("restart", &alive)
+        self.record("up", ids)
     }
 
     /// Resumes the frozen nodes, and starts those that are down.

@@ -179,7 +179,7 @@ fn journal_has_only_the_changes() -> Result<()> {
     let journal = ClusterDir::open(&script.dir.path().join("c")).unwrap().journal().unwrap();
     let changes: Vec<_> = journal.iter().map(|entry| format!("{} {:?}", entry.verb, entry.nodes)).collect();
     let expected = "up [1, 2, 3]; delay [1]; delay [2]; heal [2]; heal [1]; stop [1]; stop [2]; wipe [3]; cont [1, 2]; \
-        up [3]; restart [2]; kill [1]; down [2, 3]";
+        restart [2]; up [2, 3]; kill [1]; down [2, 3]";
     assert_eq!(changes.join("; "), expected);
     ensure!(journal[3].heals("delay") && !journal[3].heals("isolate") && journal[4].heals("isolate"));
     Ok(())
