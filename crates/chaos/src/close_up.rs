@@ -27,20 +27,32 @@ pub(super) struct CloseUp<'a> {
 
 type Line = (Duration, String);
 
-/// Returns up to `count` losses, the most telling first. The tool cannot see writes, so it prefers a stale holder that
-/// printed what its successor printed, too, and then one that printed anything.
+/// Returns up to `count` losses, the most telling first. The tool cannot see writes, so it prefers a takeover in which
+/// both copies worked at the same time. Among those, it prefers a stale holder that printed what its successor printed,
+/// too, then one that printed anything, and then the longest time in which both worked.
 pub(super) fn select<'a>(run: &Run<'_>, losses: &'a [Loss<'a>], count: usize) -> Vec<CloseUp<'a>> {
     let mut ranked: Vec<_> = losses.iter().map(|loss| (loss, late_output(run.timeline, loss))).collect();
-    ranked.sort_by_key(|(loss, late)| {
+    ranked.sort_by_cached_key(|(loss, late)| {
         let likeness = late.first().map(|(likeness, _)| *likeness);
+        let (is_takeover, overlap) = (loss.was_frozen && loss.successor.is_some(), overlap(run.timeline, loss));
         // The last key spreads equal losses over the run.
-        (Reverse((loss.was_frozen && loss.successor.is_some(), likeness)), loss.hold.token.reverse_bits())
+        (Reverse((is_takeover, overlap.is_some(), likeness, overlap)), loss.hold.token.reverse_bits())
     });
     let close_up = |(loss, late): (_, Vec<(_, _)>)| CloseUp {
         loss,
         events: events(run.timeline, loss, late.into_iter().map(|(_, line)| line)),
     };
     ranked.into_iter().take(count).map(close_up).collect()
+}
+
+/// Returns for how long the stale holder and its successor both worked, or `None` if the stale holder ran only before
+/// or after its successor's hold. A holder that was frozen near the end of its usual hold had little work left.
+fn overlap(timeline: &Timeline, loss: &Loss<'_>) -> Option<Duration> {
+    let successor = loss.successor?;
+    let successor_end = successor.ended.unwrap_or(Duration::MAX);
+    let worked = loss.fault.map_or(loss.ran_at, |fault| fault.started).saturating_sub(loss.hold.started());
+    let stale_end = loss.ran_at + timeline.groups.typical_hold_of(loss.hold.group).saturating_sub(worked);
+    stale_end.min(successor_end).checked_sub(loss.ran_at.max(successor.started()))
 }
 
 /// How much a line of a stale holder resembles one of its successor.
@@ -119,7 +131,8 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::plan::FaultSet;
+    use crate::plan::{FREEZE_HOLDER, FaultSet};
+    use crate::timeline::{Fault, Target};
 
     #[test]
     fn loss_with_a_late_write_comes_first_and_shows_it_among_other_output() {
@@ -139,5 +152,36 @@ mod tests {
         let close_ups = select(&run, &losses, 2);
         assert_eq!(close_ups.iter().map(|close_up| close_up.loss.hold.token).collect::<Vec<_>>(), [5, 3]);
         assert!(close_ups[0].events.iter().any(|event| event.text == "copy 1 prints: wrote 7"));
+    }
+
+    /// Every job takes 100 ms, and prints the same line.
+    #[test]
+    fn takeover_in_which_both_copies_worked_comes_first() {
+        let (mut timeline, at) = (Timeline::with_running_copies(2), Duration::from_millis);
+        // When the holder is frozen and when it resumes. Its successor works from 200 to 300 ms.
+        let freezes = [(10, 350), (95, 220), (10, 220), (10, 290)];
+        for round in 0..4 {
+            let (start, token) = (round * 10_000, round * 2 + 1);
+            timeline.grant(start, 1, "a", token);
+            timeline.log(start + 200, "lost", json!({ "token": token }));
+            timeline.grant(start + 200, 2, "a", token + 1);
+            timeline.copies[2].push_line(at(start + 299), "done".to_owned());
+            timeline.log(start + 300, "released", json!({ "token": token + 1 }));
+            timeline.copies[1].push_line(at(start + 450), "done".to_owned());
+            let (frozen, resumed) = freezes[round as usize];
+            timeline.holds.get_mut(&token).unwrap().fault = Some(timeline.faults.len());
+            timeline.faults.push(Fault {
+                kind: FREEZE_HOLDER,
+                target: Target::Holder { copy: 1, token },
+                description: String::new(),
+                started: at(start + frozen),
+                ended: Some(at(start + resumed)),
+                is_hit: true,
+            });
+        }
+        let run = Run { timeline: &timeline, faults: &FaultSet(Vec::new()), stopped: at(40_000), check: None };
+        let losses = run.judge().losses;
+        let tokens: Vec<_> = select(&run, &losses, 4).iter().map(|close_up| close_up.loss.hold.token).collect();
+        assert_eq!(tokens, [5, 7, 3, 1]);
     }
 }
