@@ -1,4 +1,4 @@
-//! The parts of an HTML timeline that `leasehold chaos` and `cluster.sh check` share.
+//! The parts of the HTML pages of `leasehold chaos` and `cluster.sh check`.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ const RIGHT_MARGIN: f64 = 24.0;
 const TOP: f64 = 24.0;
 const LANE_HEIGHT: f64 = 46.0;
 const CHARACTER_WIDTH: f64 = 6.2;
+const TICKS_MAX: f64 = 12.0;
 
 /// The times at the left and right edges of a chart.
 #[derive(Clone, Copy)]
@@ -28,20 +29,25 @@ impl TimeAxis {
 
     /// Returns the chart with these lanes, as SVG.
     pub(super) fn draw(self, lanes: Vec<Lane>) -> String {
-        let (Self { from, to }, span) = (self, self.span_s());
         let height = TOP + LANE_HEIGHT * lanes.len() as f64;
-        let mut svg = format!("<svg viewBox='0 0 {WIDTH} {height}' role=img aria-label=Timeline>");
-        let magnitude = 10_f64.powf((span / 12.0).log10().floor());
-        let step = [1.0, 2.0, 5.0, 10.0].map(|factor| factor * magnitude).into_iter().find(|step| span / step <= 12.0);
-        let step = Duration::from_micros((step.unwrap_or(span) * 1e6).round() as u64);
-        for tick in
-            (from.div_duration_f64(step).ceil() as u32..).map(|index| step * index).take_while(|tick| *tick <= to)
-        {
-            let (x, time) = (self.x(tick), tick.as_micros() as f64 / 1e6);
-            svg += &format!("<path class=grid d='M{x:.1} 18V{height}'/><text class=tick x={x:.1} y=12>{time} s</text>");
+        let mut svg = format!("<div class=wide><svg viewBox='0 0 {WIDTH} {height}' role=img aria-label=Timeline>");
+        for (tick, label) in self.ticks(TICKS_MAX) {
+            let x = self.x(tick);
+            svg += &format!("<path class=grid d='M{x:.1} 18V{height}'/><text class=tick x={x:.1} y=12>{label}</text>");
         }
         svg.extend(lanes.into_iter().map(|lane| lane.svg));
-        svg + "</svg>"
+        svg + "</svg></div>"
+    }
+
+    /// Returns round times that divide the axis into at most this many steps, each with its label.
+    pub(super) fn ticks(self, steps_max: f64) -> impl Iterator<Item = (Duration, String)> {
+        let (Self { from, to }, span) = (self, self.span_s());
+        let magnitude = 10_f64.powf((span / steps_max).log10().floor());
+        let step =
+            [1.0, 2.0, 5.0, 10.0].map(|factor| factor * magnitude).into_iter().find(|step| span / step <= steps_max);
+        let step = Duration::from_micros((step.unwrap_or(span) * 1e6).round() as u64);
+        let ticks = (from.div_duration_f64(step).ceil() as u32..).map(move |index| step * index);
+        ticks.take_while(move |tick| *tick <= to).map(|tick| (tick, format!("{} s", tick.as_micros() as f64 / 1e6)))
     }
 
     fn span_s(self) -> f64 {
@@ -105,7 +111,7 @@ impl Lane {
         self.fault_label_end > 0.0
     }
 
-    pub(super) fn bar(&mut self, class: &str, left: f64, right: f64, inset: f64, title: &str) {
+    fn bar(&mut self, class: &str, left: f64, right: f64, inset: f64, title: &str) {
         let (width, y, height, title) = (right - left, self.top + inset, LANE_HEIGHT - 2.0 * inset, escape_xml(title));
         self.svg += &format!(
             "<rect class={class} x={left:.1} y={y} width={width:.1} height={height}><title>{title}</title></rect>"

@@ -12,8 +12,7 @@ pub(crate) enum ScriptCommand {
     Verb(Verb),
     /// Run clients against every node while CMD injects faults, then end all faults and judge what the clients saw
     ///
-    /// Exit code: 0 passed; 1 failed; 2 inconclusive, because CMD failed, there were too few operations, or the search
-    /// for a linearization was cut short.
+    /// Exit code: 0 passed; 1 failed; 2 inconclusive, for example because CMD failed, or no fault had an effect.
     Check(leasehold_chaos::CheckArgs),
 }
 

@@ -1,69 +1,117 @@
 //! Presents the verdict of `cluster.sh check` as text.
 
-use std::io;
-use std::path::PathBuf;
-
-use leasehold_checker::checks::{Invariant, Violation};
-use leasehold_checker::history::{Call, Mode, Record, Response};
+use leasehold_checker::checks::Violation;
+use leasehold_checker::history::{Api, Call, Mode, Record, Response};
 use leasehold_checker::workload::Probes;
-use leasehold_command_io::output::{format_duration_ms, print_notice, print_output, print_table};
+use leasehold_command_io::output::{format_duration_ms, print_output, print_table, sanitize};
 
-use super::verdict::{CHECKS, Run, Verdict, has_result, since_start, time_of};
+use super::Files;
+use super::exits::NodeExit;
+use super::operations::{CauseCount, count_by_api, count_by_cause};
+use super::run::{Run, has_result, length, since_start};
+use super::verdict::{CHECKS, Verdict, time_of};
 use crate::verdict::{count, seconds};
 
 pub(super) const CHECK_COLUMNS: [&str; 3] = ["CHECK", "CASES", "RESULT"];
+pub(super) const API_COLUMNS: [&str; 4] = ["API", "OPERATIONS", "GRANTS", "WITHOUT RESULT"];
+const FAULT_COLUMNS: [&str; 4] = ["FAULT", "FROM", "TO", "LONGEST PAUSE"];
 /// One cause usually violates several invariants. The timeline has an example for each.
 const PRINTED_VIOLATIONS_MAX: usize = 2;
+/// A node that cannot start exits again after each attempt. The timeline has all logs.
+const PRINTED_LOGS_MAX: usize = 2;
 
-pub(super) fn print(run: &Run, verdict: &Verdict, files: &[(&str, io::Result<PathBuf>)]) {
+pub(super) fn print(run: &Run, verdict: &Verdict, files: &Files) {
     print_output(&format!("\n{}\n", totals(run, verdict).join("\n")));
+    print_table(API_COLUMNS, api_rows(run));
+    let causes: Vec<_> = cause_lines(run).collect();
+    if !causes.is_empty() {
+        print_output(&format!("\nWithout a result:\n{}", causes.join("\n")));
+    }
+    if !run.faults.is_empty() {
+        print_output("");
+        let rows = run.faults.iter().enumerate().map(|(index, fault)| {
+            let span = fault.span();
+            [fault.text.clone(), seconds(span.start), seconds(span.end), describe_pause(run, verdict, index)]
+        });
+        print_table(FAULT_COLUMNS, rows);
+    }
+    print_output("");
     print_table(CHECK_COLUMNS, check_rows(verdict));
     for (name, violation) in examples(verdict).take(PRINTED_VIOLATIONS_MAX) {
         print_output(&format!("\nA violation of {name:?}:\n  {}", describe_violation(violation).join("\n  ")));
     }
+    for exit in run.unexplained_exits().take(PRINTED_LOGS_MAX) {
+        let log = exit.log_tail.replace('\n', "\n  ");
+        print_output(&format!("\n{}. Its log ends with:\n  {log}", describe_exit(exit)));
+    }
     print_output("");
-    for (name, path) in files {
-        match path {
-            Ok(path) => drop(print_output(&format!("{name}: {}", path.display()))),
-            Err(error) => print_notice(&format!("{name}: cannot write the file: {error}")),
+    for exit in run.exits.iter().filter(|exit| exit.explanation.is_some()) {
+        print_output(&describe_exit(exit));
+    }
+    for (name, path) in [("Timeline", &files.timeline), ("All operations", &files.history)] {
+        if let Some(path) = path {
+            print_output(&format!("{name}: {}", path.display()));
         }
     }
     print_output(&verdict.headline());
 }
 
 pub(super) fn totals(run: &Run, verdict: &Verdict) -> [String; 2] {
-    let operations = run.history.records.iter().filter(|call| call.is_api_call());
-    let without_result = operations.clone().filter(|call| !has_result(call)).count();
+    let without_result = run.operations().filter(|call| !has_result(call)).count();
     let pause = &verdict.longest_pause;
     [
         format!(
-            "{} on {} in {:.0} s, under {}; {without_result} failed or got no response",
-            count(operations.count() as u64, "operation"),
+            "{} on {} in {:.0} s, under {}; {without_result} without a result",
+            count(run.operations().count() as u64, "operation"),
             count(run.nodes.len() as u64, "node"),
             run.ended.as_secs_f64(),
-            count(run.faults.len() as u64, "fault"),
+            count(run.faults.iter().filter(|fault| fault.has_acted(run)).count() as u64, "fault"),
         ),
-        format!(
-            "Longest pause: {}, beginning at {}",
-            seconds(pause.end.saturating_sub(pause.start)),
-            seconds(pause.start)
-        ),
+        format!("Longest pause: {}, beginning at {}", seconds(length(pause)), seconds(pause.start)),
     ]
+}
+
+/// Returns the rows of the table with [`API_COLUMNS`].
+pub(super) fn api_rows(run: &Run) -> impl Iterator<Item = [String; 4]> {
+    count_by_api(run).map(|counts| {
+        [
+            counts.api.to_owned(),
+            counts.operations.to_string(),
+            counts.grants.to_string(),
+            counts.without_result.to_string(),
+        ]
+    })
+}
+
+/// Returns a line for each cause of operations without a result.
+pub(super) fn cause_lines(run: &Run) -> impl Iterator<Item = String> {
+    let line = |count: CauseCount<'_>| format!("{:>6}  {}", count.operations, sanitize(count.message));
+    count_by_cause(run).into_iter().map(line)
 }
 
 /// Returns the rows of the table with [`CHECK_COLUMNS`].
 pub(super) fn check_rows(verdict: &Verdict) -> impl Iterator<Item = [String; 3]> {
-    CHECKS.iter().map(|&(invariant, name)| {
-        let (cases, violations) = (verdict.report.checked_count(invariant), verdict.report.violated_count(invariant));
-        let is_cut_short = invariant == Invariant::Linearizable && !verdict.report.undecided_locks().is_empty();
-        let result = match (cases, violations) {
-            (_, 1..) => count(violations as u64, "violation"),
-            _ if is_cut_short => "cut short".to_owned(),
+    verdict.checks.iter().map(|check| {
+        let result = match (check.cases, check.violations) {
+            (_, 1..) => count(check.violations as u64, "violation"),
+            _ if check.cut_short => "cut short".to_owned(),
             (0, _) => "not checked".to_owned(),
             _ => "ok".to_owned(),
         };
-        [name.to_owned(), cases.to_string(), result]
+        [check.name.to_owned(), check.cases.to_string(), result]
     })
+}
+
+/// Returns the length of the longest pause of the fault at this index.
+pub(super) fn describe_pause(run: &Run, verdict: &Verdict, index: usize) -> String {
+    let remark = if run.faults[index].has_acted(run) { "" } else { " (the fault was too short to count)" };
+    format!("{}{remark}", seconds(length(&verdict.fault_pauses[index])))
+}
+
+pub(super) fn describe_exit(exit: &NodeExit) -> String {
+    let cause =
+        exit.explanation.map_or(", and no fault explains that".to_owned(), |cause| format!(", because {cause}"));
+    format!("Node {} exited at {}{cause}", exit.node, seconds(exit.at))
 }
 
 /// Returns the name of each violated check, with the earliest of its listed violations.
@@ -81,7 +129,8 @@ pub(super) fn describe_violation(violation: &Violation) -> Vec<String> {
             .map_or_else(|| format!("client {}", call.worker), |node| format!("client of node {node}"));
         let (sent, end) = (seconds(since_start(call.invoked_at)), call.completed_at.map(since_start));
         let end = end.map_or_else(|| "?".to_owned(), seconds);
-        format!("{sent:>10} to {end:>9}  {client}: {}", describe_call(call))
+        let api = if call.api == Api::LockService { String::new() } else { format!(" ({})", call.api.name()) };
+        format!("{sent:>10} to {end:>9}  {client}{api}: {}", describe_call(call))
     });
     [violation.message.replace("default/", "")].into_iter().chain(calls).collect()
 }
@@ -124,8 +173,8 @@ fn describe_response(response: &Response) -> String {
         Response::Opened { left_ms } | Response::Renewed { left_ms } => {
             format!("valid for {}", format_duration_ms(*left_ms))
         }
-        Response::Read { revision, holders } if holders.is_empty() => format!("free, at revision {revision}"),
-        Response::Read { revision, holders } => {
+        Response::Read { revision, holders, .. } if holders.is_empty() => format!("free, at revision {revision}"),
+        Response::Read { revision, holders, .. } => {
             let tokens: Vec<_> = holders.iter().map(|holder| format!("token {}", holder.token)).collect();
             format!("held by {}, at revision {revision}", tokens.join(", "))
         }
@@ -137,8 +186,9 @@ fn describe_response(response: &Response) -> String {
         }
         Response::Held => "denied".to_owned(),
         Response::Deadlock => "deadlock".to_owned(),
+        Response::Waiting => "still waiting".to_owned(),
         Response::WaitEnded => "timed out in the queue".to_owned(),
         Response::Unknown => "outcome unknown".to_owned(),
-        Response::Failed { error } => format!("error {error}"),
+        Response::Failed { error, .. } => format!("error {error}"),
     }
 }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use leasehold_checker::workload::Probes;
+use leasehold_checker::clock::Moment;
+use leasehold_checker::workload::{NodeError, Probes};
 use leasehold_client::{ClientOptions, cluster_status};
 use leasehold_command_io::output::print_notice;
 use leasehold_local_cluster::ClusterDir;
@@ -14,6 +15,8 @@ use tokio::time::{sleep, timeout};
 pub(super) const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 /// How often to start the nodes that have exited during that time.
 const RESTART_INTERVAL: Duration = Duration::from_secs(2);
+/// How long to retry a rejected request. A limit on capacity may admit it once other locks are released.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The state of a node after the faults have ended.
@@ -22,6 +25,8 @@ pub(super) enum NodeState {
     Serves,
     /// The scenario has removed it from the cluster.
     Removed,
+    /// It works, but the scenario has changed a limit or a permission so that it grants no lock. This is its error.
+    Rejects(String),
     /// It has granted no lock. This is its last error.
     Fails(String),
 }
@@ -56,12 +61,25 @@ pub(super) async fn resume(
         }
     };
     let attempts = (1..).zip(&mut states).map(|(node, state)| async move {
+        let mut first_rejection = None;
         while let Err(error) = probes.try_node(node).await {
-            *state = NodeState::Fails(error.to_string());
-            if is_removed(options, node).await {
-                print_notice(&format!("Node {node} is not a member of the cluster, so it does not have to serve"));
-                *state = NodeState::Removed;
-                return;
+            match error {
+                NodeError::Rejected(error) => {
+                    *state = NodeState::Rejects(error);
+                    if first_rejection.get_or_insert_with(Moment::now).elapsed() >= REJECTION_TIMEOUT {
+                        return;
+                    }
+                }
+                NodeError::Failed(error) => {
+                    *state = NodeState::Fails(error);
+                    if is_removed(options, node).await {
+                        print_notice(&format!(
+                            "Node {node} is not a member of the cluster, so it does not have to serve"
+                        ));
+                        *state = NodeState::Removed;
+                        return;
+                    }
+                }
             }
             sleep(RETRY_PAUSE).await;
         }
@@ -75,7 +93,7 @@ pub(super) async fn resume(
 }
 
 /// Only a member that has a leader is believed, because a node that is joining lists just some of the members.
-async fn is_removed(options: &ClientOptions, node: u64) -> bool {
+pub(super) async fn is_removed(options: &ClientOptions, node: u64) -> bool {
     cluster_status(options).await.is_ok_and(|status| {
         let is_voter = |id| status.nodes.iter().any(|other| other.id == id && other.catching_up.is_none());
         status.leader.is_some() && is_voter(status.node_id) && status.nodes.iter().all(|other| other.id != node)

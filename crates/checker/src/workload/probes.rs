@@ -4,18 +4,25 @@
 //! at a steady, low rate. So it finds a node that serves stale data, and shows when each node did not serve. Its locks
 //! have no waiters and no lock delay, which would justify almost any denial.
 
-use std::ops::RangeInclusive;
+mod leadership;
+mod spans;
+
+use std::ops::{Range, RangeInclusive};
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
-use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, Wait};
+use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, Observer, Wait};
+use leasehold_proto::v1::{answer::Answer, operation::Operation};
+use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use super::{SETTLE_TIMEOUT, WireRecorder, nearest_ttl};
+use self::spans::Spans;
+use super::{ConnectionPool, SETTLE_TIMEOUT, WireRecorder, nearest_ttl};
+use crate::clock::Moment;
 use crate::history::{Mode, Record};
 
 /// The worker number of a node's probe is this plus the node's number. The holder of the held lock has this number.
@@ -28,6 +35,24 @@ const HOLD_TIME: Duration = Duration::from_millis(60);
 const PERMITS: u32 = 3;
 const HELD_TTL: Duration = Duration::from_secs(60);
 const HELD_RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// What a probe has seen of its node. Both lists are in order.
+#[derive(Debug, Clone, Default)]
+pub struct NodeObservations {
+    /// When the node reported that it was the leader.
+    pub leading: Vec<Range<Duration>>,
+    /// When a write was outstanding at the node, or the last one had failed. A probe never waits in a lock's queue.
+    pub write_waits: Vec<Range<Duration>>,
+}
+
+/// Why a node has granted no lock.
+#[derive(Debug)]
+pub enum NodeError {
+    /// The node works, but rejects the request because of a limit or a permission.
+    Rejected(String),
+    /// The node is unavailable, or does not respond.
+    Failed(String),
+}
 
 /// The running probes of a cluster.
 pub struct Probes {
@@ -78,6 +103,8 @@ impl Probes {
                     }
                 });
             }
+            let observed = Arc::clone(&probe);
+            tasks.spawn(async move { leadership::record_leadership(&observed.options, &observed.leading).await });
             probes.push(probe);
         }
         Ok(Self { scope: scope.to_owned(), probes, holder: (holder, wire), held, tasks })
@@ -96,13 +123,35 @@ impl Probes {
     }
 
     /// Succeeds if the node grants a free lock now, and serves a read of the held lock.
-    pub async fn try_node(&self, node: u64) -> Result<()> {
-        let probe = &self.probes[usize::try_from(node)? - 1];
-        if !probe.visit(&format!("{}final-{node}", self.scope), Mode::Exclusive).await? {
-            bail!("an earlier attempt still holds the lock");
+    pub async fn try_node(&self, node: u64) -> Result<(), NodeError> {
+        let (probe, start) = (&self.probes[node as usize - 1], Moment::now());
+        let classify = |error: Error| {
+            let to_error = if is_rejection(&error) { NodeError::Rejected } else { NodeError::Failed };
+            to_error(error.to_string())
+        };
+        let visit = probe.visit(&format!("{}final-{node}", self.scope), Mode::Exclusive).await;
+        // A node applies limits without a quorum, so only the read shows that a node which rejects the lock works.
+        probe.read(&self.held.name).await.map_err(classify)?;
+        match visit {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(NodeError::Failed("an earlier attempt still holds the lock".to_owned())),
+            Err(error) => {
+                Err(probe.observer.rate_limit_since(start).map_or_else(|| classify(error), NodeError::Rejected))
+            }
         }
-        probe.client().await?.get(&self.held.name).await?;
-        Ok(())
+    }
+
+    /// Returns what has been seen of each node so far, in times since `start`.
+    #[must_use]
+    pub fn observations(&self, start: Moment) -> Vec<NodeObservations> {
+        let observe = |probe: &Arc<Probe>| {
+            let mut writes = probe.writes.lock();
+            if writes.is_waiting() {
+                writes.waits.extend_to(Moment::now());
+            }
+            NodeObservations { leading: probe.leading.lock().since(start), write_waits: writes.waits.since(start) }
+        };
+        self.probes.iter().map(observe).collect()
     }
 
     /// Stops the probes, releases the held lock, and returns all their calls.
@@ -113,51 +162,131 @@ impl Probes {
         let release = tokio::time::timeout(CALL_TIMEOUT, holder.release(&self.held.name, self.held.token));
         let _is_recorded = tokio::join!(release, join_all(clients().map(|client| client.settle(SETTLE_TIMEOUT))));
         clients().for_each(Client::close);
-        self.probes.iter().map(|probe| &probe.wire).chain([wire]).flat_map(|wire| wire.records()).collect()
+        self.probes.iter().map(|probe| &probe.observer.wire).chain([&**wire]).flat_map(|wire| wire.records()).collect()
     }
+}
+
+/// Returns whether a node has rejected the request for its content or for a limit, as any other node would.
+fn is_rejection(error: &Error) -> bool {
+    matches!(error, Error::InvalidArgument { .. } | Error::Refused { .. })
 }
 
 struct Probe {
     options: ClientOptions,
     ttl: Duration,
-    wire: Arc<WireRecorder>,
+    observer: Arc<ProbeObserver>,
     /// Set once the node has accepted a connection. From then on, the client reconnects by itself.
     client: OnceCell<Client>,
+    leading: Mutex<Spans>,
+    writes: Mutex<Writes>,
+}
+
+/// The state of a probe's writes. The history cannot replace it, because nothing is sent to a node that is down.
+#[derive(Default)]
+struct Writes {
+    outstanding: u32,
+    has_last_failed: bool,
+    waits: Spans,
+}
+
+impl Writes {
+    fn is_waiting(&self) -> bool {
+        self.outstanding > 0 || self.has_last_failed
+    }
+
+    fn begin(&mut self) {
+        self.outstanding += 1;
+        self.waits.extend_to(Moment::now());
+    }
+
+    fn end(&mut self, has_failed: bool) {
+        (self.outstanding, self.has_last_failed) = (self.outstanding - 1, has_failed);
+        self.waits.extend_to(Moment::now());
+        if !self.is_waiting() {
+            self.waits.close();
+        }
+    }
 }
 
 impl Probe {
     fn new(base: &ClientOptions, node: u32, endpoint: &str, ttl: Duration) -> Self {
-        let wire = Arc::new(WireRecorder::new(WORKER_BASE + node));
+        let observer =
+            Arc::new(ProbeObserver { wire: WireRecorder::new(WORKER_BASE + node), rate_limit: Mutex::default() });
         let options = ClientOptions {
             endpoints: vec![endpoint.to_owned()],
             owner: format!("probe-{node}"),
             call_timeout: CALL_TIMEOUT,
-            observer: Some(wire.clone()),
+            observer: Some(observer.clone()),
             ..base.clone()
         };
-        Self { options: options.without_discovery(), ttl, wire, client: OnceCell::new() }
+        let (leading, writes) = Default::default();
+        Self { options: options.without_discovery(), ttl, observer, client: OnceCell::new(), leading, writes }
     }
 
     async fn client(&self) -> Result<&Client, Error> {
         self.client.get_or_try_init(|| Client::connect(self.options.clone())).await
     }
 
+    async fn read(&self, lock: &str) -> Result<(), Error> {
+        self.client().await?.get(lock).await.map(drop)
+    }
+
+    async fn write<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+        self.writes.lock().begin();
+        let result = call.await;
+        self.writes.lock().end(result.as_ref().is_err_and(|error| !is_rejection(error)));
+        result
+    }
+
     /// Reads a lock and tries to acquire it, at the same time, so that a node that serves only one of the two still
     /// gets both. Releases it after a moment, and returns whether it was granted.
     async fn visit(&self, lock: &str, mode: Mode) -> Result<bool, Error> {
-        let client = self.client().await?;
-        let request = client.lock(lock).own_lease().ttl(self.ttl);
         let acquire = async {
+            let request = self.client().await?.lock(lock).own_lease().ttl(self.ttl);
             match mode {
                 Mode::Exclusive => request.acquire_raw(Wait::Try).await,
                 Mode::Shared => request.shared().acquire_raw(Wait::Try).await,
                 Mode::Permits { permits, limit } => request.permits(permits, limit).acquire_raw(Wait::Try).await,
             }
         };
-        let (_is_recorded, acquisition) = tokio::join!(client.get(lock), Box::pin(acquire));
+        let (_is_recorded, acquisition) = tokio::join!(Box::pin(self.read(lock)), self.write(Box::pin(acquire)));
         let Acquisition::Acquired(acquired) = acquisition? else { return Ok(false) };
         sleep(HOLD_TIME).await;
-        client.release(lock, acquired.token).await?;
+        self.write(Box::pin(self.client().await?.release(lock, acquired.token))).await?;
         Ok(true)
+    }
+}
+
+/// Records a probe's calls, and detects a rate limit. The client retries those rejections, and then returns the same
+/// error as for a node that is unavailable.
+#[derive(Debug)]
+struct ProbeObserver {
+    wire: WireRecorder,
+    /// The time and the message of the last such rejection.
+    rate_limit: Mutex<Option<(Moment, String)>>,
+}
+
+impl ProbeObserver {
+    fn rate_limit_since(&self, start: Moment) -> Option<String> {
+        self.rate_limit.lock().clone().filter(|(time, _)| *time >= start).map(|(_, message)| message)
+    }
+}
+
+impl Observer for ProbeObserver {
+    fn sent(&self, operation: &Operation) -> u64 {
+        self.wire.sent(operation)
+    }
+
+    fn answered(&self, number: u64, answer: &Answer) {
+        self.wire.answered(number, answer);
+        if let Answer::Error(error) = answer
+            && error.reason == "RATE_LIMITED"
+        {
+            *self.rate_limit.lock() = Some((Moment::now(), error.message.clone()));
+        }
+    }
+
+    fn given_up(&self, number: u64) {
+        self.wire.given_up(number);
     }
 }

@@ -29,8 +29,9 @@ async fn run_scenario(arguments: &[&str], code: i32) -> Result<String> {
 
 async fn ensure_passes(arguments: &[&str]) -> Result<String> {
     let text = run_scenario(arguments, 0).await?;
-    ensure!(text.contains("\nPASSED: "), "{text}");
-    for check in ["no two holders", "a lock held throughout", "fencing tokens", "each lock is", "service resumes"] {
+    ensure!(text.lines().any(|line| line.starts_with("PASSED: ") && line.contains("leasehold chaos")), "{text}");
+    for check in ["no two holders", "a lock held", "fencing tokens", "each lock is", "service resumes", "no node exits"]
+    {
         ensure!(text.lines().any(|line| line.starts_with(check) && line.ends_with(" ok")), "{check}: {text}");
     }
     Ok(text)
@@ -150,7 +151,7 @@ fn windows_line_ends_are_named_as_the_cause() -> Result<()> {
 #[test]
 fn usage_of_check_names_the_script() -> Result<()> {
     let text = run_bash(&ClusterScript::new()?, &["deploy/local/cluster.sh", "check"], 64)?;
-    ensure!(text.contains("Usage: cluster.sh check -- <CMD>..."), "{text}");
+    ensure!(text.contains("Usage: cluster.sh check [OPTIONS] -- <CMD>..."), "{text}");
     Ok(())
 }
 
