@@ -38,6 +38,7 @@ pub struct Acquire {
     ///
     /// An actor is assumed to wait for one thing at a time. Being blocked by any of its requests therefore counts as
     /// being blocked by the actor.
+    // A `String` would enlarge `Hold`, and with it every `Command`.
     pub actor: Option<Box<str>>,
     /// The time for which each lock stays unavailable after its grant expires or is force-released, in ms of log time.
     /// Must be 0 for a conversion, which keeps the grant's lock delay.

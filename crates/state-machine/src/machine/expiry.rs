@@ -53,7 +53,6 @@ impl StateMachine {
     }
 
     /// Expires a lease if it is due, without waiting for `expire_due_items` to reach it.
-    #[inline]
     pub(super) fn expire_lease_if_due(&mut self, lease: LeaseId) {
         if !self.is_nothing_due()
             && self.tables.leases().get(&lease).is_some_and(|lease| self.tables.is_due(lease.deadline))
@@ -63,7 +62,6 @@ impl StateMachine {
         }
     }
 
-    #[inline(never)]
     fn expire_lease(&mut self, lease: LeaseId) {
         let Some(request) = self.unconfirmed_request(lease) else {
             self.end_lease(lease, LossReason::Expired);

@@ -153,7 +153,7 @@ impl StateMachine {
         Rejection::NotHeld { token, name, reason }
     }
 
-    fn recorded_loss(&self, token: FencingToken) -> Option<LossReason> {
+    pub(super) fn recorded_loss(&self, token: FencingToken) -> Option<LossReason> {
         self.tables.losses().get_by_token(token).map(|(_, loss)| loss.reason)
     }
 

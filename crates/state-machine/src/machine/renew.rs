@@ -6,13 +6,15 @@
 //! fetches its session when the count increases, or when a delayed response has a lower count than it has already seen.
 
 use super::state::StateMachine;
+use crate::containers::slab::SlotId;
 use crate::tables::rows::Lease;
 use crate::validate::{self, invalid_field};
 use crate::{ConditionalRenew, FencingToken, LeaseId, LossReason, Outcome, Rejection, Renew, RenewLease, RenewOutcome};
 
 /// A renewal that has passed validation and can be applied.
 pub(super) struct ValidatedRenewal {
-    lease: LeaseId,
+    /// Stays valid while other renewals are validated, because that removes only leases that are due.
+    lease: SlotId,
     ttl_ms: u64,
     /// Whether the deadline may move earlier.
     may_shorten: bool,
@@ -65,7 +67,7 @@ impl StateMachine {
     }
 
     pub(super) fn apply_renewal(&mut self, renewal: &ValidatedRenewal) -> RenewOutcome {
-        let lease = self.tables.leases().get(&renewal.lease).expect("a renewable lease exists");
+        let lease = self.tables.leases().value_at(renewal.lease);
         let (before, forced) = (lease.deadline, lease.force_release_count);
         let requested_deadline = self.now().plus_ms(renewal.ttl_ms);
         let deadline = if renewal.may_shorten { requested_deadline } else { requested_deadline.max(before) };
@@ -83,9 +85,10 @@ impl StateMachine {
         if self.side_effects_left > 0 {
             self.expire_lease_if_due(id);
         }
-        let Some(lease) = self.tables.leases().get(&id) else {
+        let Some(slot) = self.tables.leases().find(&id) else {
             return Err(RenewOutcome::Gone { reason: self.lease_end_reason(id) });
         };
+        let lease = self.tables.leases().value_at(slot);
         if self.tables.is_due(lease.deadline) {
             // Leave the lease to regular expiry. A command may list thousands of leases, each with its own grants and
             // waits.
@@ -97,8 +100,7 @@ impl StateMachine {
         if let Some(token) = renewal.exact_for_token
             && !self.is_attached_to(token, id)
         {
-            let lost = self.tables.losses().get_by_token(token);
-            return Err(RenewOutcome::Gone { reason: lost.map(|(_, loss)| loss.reason) });
+            return Err(RenewOutcome::Gone { reason: self.recorded_loss(token) });
         }
         if stale {
             return Err(RenewOutcome::Skipped);
@@ -106,7 +108,7 @@ impl StateMachine {
         let ttl_ms = renewal.ttl_ms.unwrap_or(lease.ttl_ms);
         self.check_renewal_ttl(lease, ttl_ms)
             .map_err(|(min_ms, max_ms)| RenewOutcome::TtlOutOfRange { min_ms, max_ms })?;
-        Ok(ValidatedRenewal { lease: id, ttl_ms, may_shorten: renewal.exact_for_token.is_some() })
+        Ok(ValidatedRenewal { lease: slot, ttl_ms, may_shorten: renewal.exact_for_token.is_some() })
     }
 
     /// Fails with the shortest and longest permitted TTL. The lease's existing TTL remains valid even if the limits

@@ -2,7 +2,6 @@
 
 use super::grant_lookup::GrantStatus;
 use super::state::StateMachine;
-use crate::containers::table::Row;
 use crate::tables::keys::LockKey;
 use crate::{
     DeleteLatch, FencingToken, GrantChange, LATCH_NAME_BYTES_MAX, LATCH_TTL_MS_MAX, LEVEL_LOWERED_LIMITS, LatchView,
@@ -57,12 +56,12 @@ impl StateMachine {
     /// client has since re-entered.
     fn set_remaining_ttl(&mut self, token: FencingToken, ttl_ms: Option<u64>) -> Result<(), Rejection> {
         let grant = self.tables.grants().get(&token).expect("a held token has a grant");
-        let Row { key: id, value: lease } = self.tables.lease_of(grant);
+        let lease = &self.tables.lease_of(grant).value;
         if let Some(ttl_ms) = ttl_ms {
             self.check_renewal_ttl(lease, ttl_ms).map_err(|(min, max)| validate::ttl_out_of_range(ttl_ms, min, max))?;
         }
         let deadline = ttl_ms.map_or(lease.deadline, |ttl_ms| self.now().plus_ms(ttl_ms));
-        self.tables.renew_lease(*id, ttl_ms.unwrap_or(lease.ttl_ms), deadline);
+        self.tables.renew_lease(grant.slots.lease, ttl_ms.unwrap_or(lease.ttl_ms), deadline);
         Ok(())
     }
 

@@ -31,13 +31,13 @@ impl Tables {
     }
 
     /// Whoever renews a lease may rely on it, so the renewal also removes its sole call.
-    pub(crate) fn renew_lease(&mut self, id: LeaseId, ttl_ms: u64, deadline: LogTime) {
-        let (slot, level) = (self.leases.find(&id).expect("a renewed lease exists"), self.header.level);
+    pub(crate) fn renew_lease(&mut self, slot: SlotId, ttl_ms: u64, deadline: LogTime) {
+        let level = self.header.level;
         let lease = self.change_lease(slot, Some(deadline));
         lease.ttl_ms = ttl_ms;
         lease.renewal_state = lease.renewal_state.after_renewal(level);
         if lease.renewal_state.is_hold() {
-            self.sole_calls.remove(&id);
+            self.sole_calls.remove(&self.leases.row(slot).key);
         }
     }
 
