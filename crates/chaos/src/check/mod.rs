@@ -24,7 +24,7 @@ use futures_util::future::LocalBoxFuture;
 use leasehold_checker::clock::Moment;
 use leasehold_checker::history::{History, Recorder};
 use leasehold_checker::workload::{Probes, Workload, WorkloadOptions};
-use leasehold_client::ClientOptions;
+use leasehold_client::{ClientOptions, cluster_status};
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{self, Exit, Failure};
 use leasehold_command_io::output::{Format, print_notice};
@@ -122,11 +122,12 @@ async fn run_scenario(
         ))
     };
     let ttls = allowed_ttls(&base).await.map_err(|error| cannot_start(error.into()))?;
+    let level = cluster_status(&base).await.map_err(|error| cannot_start(error.into()))?.level;
     // A lock that the history does not account for would look like a violation, so no earlier run and no other program
     // may have used these names.
     let (scope, http_endpoints) =
         (format!("check-{id}/"), cluster.addresses().into_iter().map(|node| node.http).collect());
-    let options = WorkloadOptions { scope, http_endpoints, ..WorkloadOptions::new(id) }.with_ttls_in(&ttls);
+    let options = WorkloadOptions { scope, http_endpoints, level, ..WorkloadOptions::new(id) }.with_ttls_in(&ttls);
     let probes = Probes::start(&base, &options.scope, &ttls).await.map_err(cannot_start)?;
     let mut workload = Workload::start_with(&base, &options, &Recorder::new()).await.map_err(cannot_start)?;
 

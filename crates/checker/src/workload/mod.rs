@@ -62,6 +62,8 @@ pub struct WorkloadOptions {
     /// The HTTP address of each node, in the order of the endpoints. Without them, the workload uses only
     /// `LockService`.
     pub http_endpoints: Vec<String>,
+    /// The cluster's format level when the run began.
+    pub level: u32,
     /// Number of locks that the clients contend for.
     pub lock_count: u32,
     /// The names of those locks are this prefix and a number.
@@ -94,6 +96,7 @@ impl WorkloadOptions {
         Self {
             client_count: 8,
             http_endpoints: Vec::new(),
+            level: u32::MAX,
             lock_count: 4,
             lock_prefix: "lock-",
             scope: String::new(),

@@ -13,8 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
-use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, Observer, Wait};
-use leasehold_proto::v1::{answer::Answer, operation::Operation};
+use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, Wait};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
@@ -124,7 +123,7 @@ impl Probes {
 
     /// Succeeds if the node grants a free lock now, and serves a read of the held lock.
     pub async fn try_node(&self, node: u64) -> Result<(), NodeError> {
-        let (probe, start) = (&self.probes[node as usize - 1], Moment::now());
+        let probe = &self.probes[node as usize - 1];
         let classify = |error: Error| {
             let to_error = if is_rejection(&error) { NodeError::Rejected } else { NodeError::Failed };
             to_error(error.to_string())
@@ -132,13 +131,10 @@ impl Probes {
         let visit = probe.visit(&format!("{}final-{node}", self.scope), Mode::Exclusive).await;
         // A node applies limits without a quorum, so only the read shows that a node which rejects the lock works.
         probe.read(&self.held.name).await.map_err(classify)?;
-        match visit {
-            Ok(true) => Ok(()),
-            Ok(false) => Err(NodeError::Failed("an earlier attempt still holds the lock".to_owned())),
-            Err(error) => {
-                Err(probe.observer.rate_limit_since(start).map_or_else(|| classify(error), NodeError::Rejected))
-            }
+        if visit.map_err(classify)? {
+            return Ok(());
         }
+        Err(NodeError::Failed("an earlier attempt still holds the lock".to_owned()))
     }
 
     /// Returns what has been seen of each node so far, in times since `start`.
@@ -162,11 +158,12 @@ impl Probes {
         let release = tokio::time::timeout(CALL_TIMEOUT, holder.release(&self.held.name, self.held.token));
         let _is_recorded = tokio::join!(release, join_all(clients().map(|client| client.settle(SETTLE_TIMEOUT))));
         clients().for_each(Client::close);
-        self.probes.iter().map(|probe| &probe.observer.wire).chain([&**wire]).flat_map(|wire| wire.records()).collect()
+        self.probes.iter().map(|probe| &probe.wire).chain([wire]).flat_map(|wire| wire.records()).collect()
     }
 }
 
 /// Returns whether a node has rejected the request for its content or for a limit, as any other node would.
+/// Rate limits, which the client reports as unavailability, apply only to access tokens, and the probes have none.
 fn is_rejection(error: &Error) -> bool {
     matches!(error, Error::InvalidArgument { .. } | Error::Refused { .. })
 }
@@ -174,7 +171,7 @@ fn is_rejection(error: &Error) -> bool {
 struct Probe {
     options: ClientOptions,
     ttl: Duration,
-    observer: Arc<ProbeObserver>,
+    wire: Arc<WireRecorder>,
     /// Set once the node has accepted a connection. From then on, the client reconnects by itself.
     client: OnceCell<Client>,
     leading: Mutex<Spans>,
@@ -210,17 +207,16 @@ impl Writes {
 
 impl Probe {
     fn new(base: &ClientOptions, node: u32, endpoint: &str, ttl: Duration) -> Self {
-        let observer =
-            Arc::new(ProbeObserver { wire: WireRecorder::new(WORKER_BASE + node), rate_limit: Mutex::default() });
+        let wire = Arc::new(WireRecorder::new(WORKER_BASE + node));
         let options = ClientOptions {
             endpoints: vec![endpoint.to_owned()],
             owner: format!("probe-{node}"),
             call_timeout: CALL_TIMEOUT,
-            observer: Some(observer.clone()),
+            observer: Some(wire.clone()),
             ..base.clone()
         };
         let (leading, writes) = Default::default();
-        Self { options: options.without_discovery(), ttl, observer, client: OnceCell::new(), leading, writes }
+        Self { options: options.without_discovery(), ttl, wire, client: OnceCell::new(), leading, writes }
     }
 
     async fn client(&self) -> Result<&Client, Error> {
@@ -254,39 +250,5 @@ impl Probe {
         sleep(HOLD_TIME).await;
         self.write(Box::pin(self.client().await?.release(lock, acquired.token))).await?;
         Ok(true)
-    }
-}
-
-/// Records a probe's calls, and detects a rate limit. The client retries those rejections, and then returns the same
-/// error as for a node that is unavailable.
-#[derive(Debug)]
-struct ProbeObserver {
-    wire: WireRecorder,
-    /// The time and the message of the last such rejection.
-    rate_limit: Mutex<Option<(Moment, String)>>,
-}
-
-impl ProbeObserver {
-    fn rate_limit_since(&self, start: Moment) -> Option<String> {
-        self.rate_limit.lock().clone().filter(|(time, _)| *time >= start).map(|(_, message)| message)
-    }
-}
-
-impl Observer for ProbeObserver {
-    fn sent(&self, operation: &Operation) -> u64 {
-        self.wire.sent(operation)
-    }
-
-    fn answered(&self, number: u64, answer: &Answer) {
-        self.wire.answered(number, answer);
-        if let Answer::Error(error) = answer
-            && error.reason == "RATE_LIMITED"
-        {
-            *self.rate_limit.lock() = Some((Moment::now(), error.message.clone()));
-        }
-    }
-
-    fn given_up(&self, number: u64) {
-        self.wire.given_up(number);
     }
 }

@@ -87,7 +87,7 @@ impl<'a> Caller<'a> {
             _ => (options.scoped(&format!("brief-{}", random.random_range(0..OWN_LOCK_COUNT))), mode),
         };
         let ttl_ms = random.random_range(options.ttl_range_ms.0..=options.ttl_range_ms.1);
-        let mut request = Request::new(*api, name, mode, ttl_ms);
+        let mut request = Request::new(*api, name, mode, ttl_ms, options.level);
         request.id.take_if(|_| *api == Api::MutexService && random.random_ratio(1, 5));
         request
     }

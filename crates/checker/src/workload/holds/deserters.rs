@@ -22,7 +22,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 
 pub(super) async fn run(transport: &Transport, options: &WorkloadOptions) {
     let name = options.scoped(&format!("deserted-{}", transport.worker));
-    let request = |api| Request::new(api, name.clone(), Mode::Exclusive, options.ttl_range_ms.1);
+    let request = |api| Request::new(api, name.clone(), Mode::Exclusive, options.ttl_range_ms.1, options.level);
     let hold = async {
         loop {
             hold_until_lost(transport, &request(Api::Hold)).await;

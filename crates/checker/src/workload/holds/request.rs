@@ -10,6 +10,9 @@ use crate::clock::Moment;
 use crate::history::{Acquire, Api, Call, Mode, Record, Release, Renew, RequestId, Response};
 use crate::workload::wire_recorder::{qualified_lock_name, rejection};
 
+/// Below this format level, a node may ignore the id of a `Lock`, as in the rehearsal of an upgrade.
+const LEVEL_LOCK_IDS: u32 = 10;
+
 /// One use of a lock.
 pub(super) struct Request {
     pub(super) api: Api,
@@ -62,8 +65,9 @@ pub(super) enum Reply {
 }
 
 impl Request {
-    pub(super) fn new(api: Api, name: String, mode: Mode, ttl_ms: u64) -> Self {
-        let id = Some(format!("{:032x}", random::rng().random::<u128>()));
+    pub(super) fn new(api: Api, name: String, mode: Mode, ttl_ms: u64, level: u32) -> Self {
+        let has_id = api == Api::Hold || level >= LEVEL_LOCK_IDS;
+        let id = has_id.then(|| format!("{:032x}", random::rng().random::<u128>()));
         let owner = format!("caller-{:012x}", random::rng().random::<u64>() >> 16).into();
         Self { api, name, mode, ttl_ms, id, owner, first_sent_at: OnceLock::new(), send_count: AtomicU32::new(0) }
     }
