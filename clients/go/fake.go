@@ -70,7 +70,7 @@ func (f *Fake) allClients() []*Locks {
 	return slices.Clone(f.clients)
 }
 
-// deliverLosses ends the given holds now, instead of at their next renewal.
+// deliverLosses ends the given holds now, instead of when their loss polls return.
 func (f *Fake) deliverLosses(ids []string) {
 	for _, l := range f.allClients() {
 		l.holds.Lose(ids)

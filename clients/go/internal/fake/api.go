@@ -27,14 +27,14 @@ const (
 
 // request has the fields of all calls.
 type request struct {
-	ID, Owner, Metadata, Value, Token string
-	Name, Prefix                      string
-	Locks                             []*claim
-	After                             *int   `json:"after,string"`
-	WaitMs                            *int64 `json:"wait_ms"`
-	TTLMs                             int64  `json:"ttl_ms"`
-	MinHoldMs                         int64  `json:"min_hold_ms"`
-	LockDelayMs                       int64  `json:"lock_delay_ms"`
+	ID, Owner, Metadata, Value string
+	Name, Prefix               string
+	Locks                      []*claim
+	After                      *int   `json:"after,string"`
+	WaitMs                     *int64 `json:"wait_ms"`
+	TTLMs                      int64  `json:"ttl_ms"`
+	MinHoldMs                  int64  `json:"min_hold_ms"`
+	LockDelayMs                int64  `json:"lock_delay_ms"`
 }
 
 type object = map[string]any
@@ -82,6 +82,8 @@ func (c *Cluster) handle(ctx context.Context, path string, r request) (status in
 			return status, rejection
 		}
 		return http.StatusOK, c.hold(ctx, r)
+	case "/v1/await-loss":
+		return http.StatusOK, c.awaitLoss(ctx, r.ID)
 	case "/v1/release":
 		return http.StatusOK, c.release(r.ID)
 	case "/v1/lock":
@@ -163,7 +165,7 @@ func (c *Cluster) hold(ctx context.Context, r request) object {
 		c.expireWhenDue(h)
 	}
 	h.renewedAt = time.Now()
-	c.longPoll(ctx, r, func() bool { return h.endReason != "" || h.isGranted() && r.Token == "" })
+	c.longPoll(ctx, r, func() bool { return h.endReason != "" || h.isGranted() })
 	switch {
 	case h.endReason != "":
 		return object{"state": "lost", "reason": h.endReason}
@@ -175,6 +177,18 @@ func (c *Cluster) hold(ctx context.Context, r request) object {
 		ahead = max(ahead, len(c.lock(claim.Name).waitersAhead(claim)))
 	}
 	return object{"state": "waiting", "ahead": ahead, "ttl_ms": h.TTLMs}
+}
+
+// awaitLoss waits until the hold has ended. It returns nil if ctx ends first.
+func (c *Cluster) awaitLoss(ctx context.Context, id string) object {
+	h := c.holds[id]
+	if h == nil {
+		return object{"state": "lost", "reason": "unknown"}
+	}
+	if c.waitUntil(ctx, func() bool { return h.endReason != "" }); h.endReason == "" {
+		return nil
+	}
+	return object{"state": "lost", "reason": h.endReason}
 }
 
 func (c *Cluster) release(id string) object {
@@ -204,13 +218,18 @@ func (c *Cluster) watch(ctx context.Context, r request) object {
 	return object{"events": events, "revision": strconv.Itoa(next)}
 }
 
-// longPoll waits until isReady returns true, for at most the request's wait_ms. It unlocks c.mu while it waits.
+// longPoll waits until isReady returns true, for at most the request's wait_ms.
 func (c *Cluster) longPoll(ctx context.Context, r request, isReady func() bool) {
 	if r.WaitMs == nil {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, milliseconds(*r.WaitMs))
 	defer cancel()
+	c.waitUntil(ctx, isReady)
+}
+
+// waitUntil waits until isReady returns true or ctx ends. It unlocks c.mu while it waits.
+func (c *Cluster) waitUntil(ctx context.Context, isReady func() bool) {
 	for !isReady() && ctx.Err() == nil {
 		changed := c.changed
 		c.mu.Unlock()

@@ -100,7 +100,7 @@ func (c *call) OnResponse(response *connection.Response, now time.Duration) {
 	defer h.unlockAndLogAsync()
 	wasSettled := h.isSettled
 	h.removeCall(c, now)
-	if c.request != h.machine.lossPoll {
+	if c.Path != connection.LossPath {
 		h.responder = c.Address
 		h.endLossPollUnlessBeside(c)
 	}
