@@ -52,8 +52,9 @@ interface Overrides {
 /**
  * A Leasehold client. The API follows `navigator.locks`. Omitted options come from the environment.
  *
- * All locks share one WebSocket, preferably to the leader. If a node or proxy rejects it, the client uses plain requests, and waiters
- * beyond the first 100 (4 in a browser) notice their grants late.
+ * All locks share one WebSocket. If a node or proxy rejects it, the client uses plain requests. Waiters
+ * beyond the first 100 (4 in a browser) then notice their grants late, and holders beyond the first 50 (all in a browser) notice a
+ * force-release only at their next renewal.
  *
  * In Node.js and Deno, a worker thread renews the locks while synchronous work blocks the event loop, up to `maxHoldMs`. All clients share
  * it. It starts with the first grant, and stops after one to two minutes without a lock. Without that thread, such work loses its lock

@@ -10,11 +10,22 @@ import { test } from "node:test";
 import { Browser, findChromium } from "./browser.js";
 import { listen, NEEDS_NODE, PACKAGE, startRealNode } from "./real-node.js";
 
-/** With `?throttled`, every timer fires 1.5 s late, as it can in a background tab. */
+/**
+ * With `?throttled`, every timer fires 1.5 s late, as it can in a background tab. With `?hidden`, a timer fires a minute late if it is the
+ * fifth in a chain, as it can once a tab has been hidden for five minutes.
+ */
 const PAGE = `<script type="module">
   const [{ setTimeout }, { send }] = [globalThis, WebSocket.prototype];
-  if (location.search) globalThis.setTimeout = (action, ms) => setTimeout(action, ms + 1500);
-  WebSocket.prototype.send = function (text) { send.call(this, text); if (text.includes('"ping"')) globalThis.onping?.(this); };
+  let chainLength = 0;
+  if (location.search === "?hidden") globalThis.setTimeout = (action, ms) => {
+    const length = chainLength + 1;
+    return setTimeout(() => { chainLength = length; action(); chainLength = 0; }, length < 5 ? ms : ms + 60_000);
+  };
+  if (location.search === "?throttled") globalThis.setTimeout = (action, ms) => setTimeout(action, ms + 1500);
+  WebSocket.prototype.send = function (text) {
+    send.call(this, text);
+    for (const { call } of JSON.parse(text)) globalThis["on" + call]?.(this);
+  };
   Object.assign(globalThis, await import("/dist/esm/index.js"));
 </script>`;
 const acquire = (name: string, ttlMs = 3_600_000) => `locks.acquire("${name}", { ttlMs: ${ttlMs} }).then((one) => void (self.lock = one))`;
@@ -75,8 +86,16 @@ test("locks work across browser tabs", { skip: program ? NEEDS_NODE.skip : "Chro
   await context.test("a tab with throttled timers keeps its connection", async () => {
     const tab = await open("?throttled");
     await tab.run(acquire("throttled"));
+    await tab.run(`void new Locks({ onWait() {} }).acquire("throttled")`);
     const nextPing = "new Promise((resolve) => { self.onping = resolve; })";
     assert.equal(await tab.run(`(async () => (await ${nextPing}) === (await ${nextPing}))()`), true);
+  });
+
+  await context.test("a tab that has been hidden for long renews its lock", async () => {
+    const tab = await open("?hidden");
+    await tab.run(acquire("hidden", 24_000));
+    const nextRenewal = "new Promise((resolve) => { self.onhold = resolve; lock.signal.onabort = resolve; })";
+    assert.equal(await tab.run(`${nextRenewal}.then(() => lock.signal.aborted)`), false);
   });
 
   await context.test("a tab that is frozen past the TTL loses its lock", async () => {

@@ -11,6 +11,7 @@ import { Locks, type LocksOptions } from "../src/index.js";
 import { CONNECT_TIMEOUT_MS } from "../src/selection/constants.js";
 import { LockTable } from "../src/testing/lock-table.js";
 import { createMemoryNetwork } from "../src/testing/memory-network.js";
+import { until } from "./steps.js";
 
 const settings = { nodes: ["http://fake.invalid"], namespace: undefined, token: undefined, ca: undefined, owner: undefined };
 
@@ -55,6 +56,30 @@ test("the wait message names the failing node", async () => {
   const locks = connect(() => false, { onWait: (message) => stop.abort(new Error(message)) });
   const message = /^waiting for orders: retrying after a failure at http:\/\/fake\.invalid: /;
   await assert.rejects(locks.acquire("orders", { signal: stop.signal }), { message });
+});
+
+test("a holder opens a loss poll over plain HTTP only if the runtime has connections to spare", async () => {
+  const callsUntilSecondRenewal = async (optionalLongPollsMax: number) => {
+    const memory = createMemoryNetwork(new LockTable());
+    const calls: string[] = [];
+    const open: Network["open"] = (_target, _token, listener) => {
+      queueMicrotask(() => {
+        listener.connected();
+        listener.closed("closed");
+      });
+      return { send() {}, keepProcessAlive() {}, close() {} };
+    };
+    const post: Network["post"] = (target, request, ...rest) => {
+      calls.push(request.call);
+      return memory.post(target, request, ...rest);
+    };
+    const locks = new Locks({}, { settings, network: { ...memory, open, post, optionalLongPollsMax } });
+    await using _ = await locks.acquire("orders", { ttlMs: 4_000 });
+    await until("the lock is renewed twice", () => calls.filter((call) => call === "hold").length > 2);
+    return new Set(calls);
+  };
+  const calls = await Promise.all([0, 1].map(callsUntilSecondRenewal));
+  assert.deepEqual(calls, [new Set(["hold"]), new Set(["hold", "await-loss"])]);
 });
 
 test("the first acquire tries the second address of a name without a backoff", async () => {

@@ -10,9 +10,17 @@ import { NO_CONNECTION, NO_RESPONSE } from "../src/connection/failure.js";
 import { type Attempt, Hold } from "../src/hold/hold.js";
 
 interface Steps {
-  start: { nodes: number; ttl_ms: number; wait: boolean; timeout_ms: number | null; locks: unknown[]; delay_ms?: number };
-  sends: { path: string; body: Record<string, unknown> };
-  answers: { send?: number; failed?: string; status?: number; body?: unknown };
+  start: {
+    nodes: number;
+    ttl_ms: number;
+    wait: boolean;
+    timeout_ms: number | null;
+    locks: unknown[];
+    delay_ms?: number;
+    loss_polls?: boolean;
+  };
+  sends: { path: string; body: Record<string, unknown>; quiet?: boolean };
+  answers: { send?: number; to?: string; failed?: string; status?: number; body?: unknown };
   clock: { monotonic_ms: number; wall_ms: number; paused?: boolean; unpolled?: boolean };
   linger: boolean;
   delay_ms: number;
@@ -32,7 +40,9 @@ class VectorRunner {
   /** Requests that no `sends` step has matched yet. */
   unmatched: Attempt[] = [];
   readonly #history: Attempt[] = [];
+  /** Without the loss polls. */
   #unanswered: Attempt[] = [];
+  #listsLossPolls = false;
 
   runStep(step: Partial<Steps>): void {
     if (step.sends) {
@@ -50,11 +60,14 @@ class VectorRunner {
       if (step.clock) this.#advance(step.clock);
       if (step.clock?.unpolled) return;
       const now = this.#clock.now();
-      for (let send = this.#hold.next(now); send; send = this.#hold.next(now)) this.unmatched.push(send);
+      for (let send = this.#hold.next(now); send; send = this.#hold.next(now)) {
+        if (send.call !== "await-loss" || this.#listsLossPolls) this.unmatched.push(send);
+      }
     }
   }
 
-  #start({ nodes, ttl_ms: ttlMs, wait: shouldWait, timeout_ms: timeoutMs, locks }: Steps["start"]): void {
+  #start({ nodes, ttl_ms: ttlMs, wait: shouldWait, timeout_ms: timeoutMs, locks, loss_polls }: Steps["start"]): void {
+    this.#listsLossPolls = loss_polls === true;
     const now = this.#clock.now();
     this.#hold = new Hold({ fields: { id: "0123456789abcdef0123456789abcdef", locks }, ttlMs, shouldWait }, now);
     this.#hold.addressCount = nodes;
@@ -65,14 +78,15 @@ class VectorRunner {
     const send = this.unmatched.shift();
     assert(send, "expected a request, but none was sent");
     this.#history.push(send);
-    this.#unanswered.push(send);
+    if (send.call !== "await-loss") this.#unanswered.push(send);
     const body = JSON.parse(send.body);
     const fields = Object.keys(expected.body).map((field) => [field, body[field] ?? null]);
-    assert.deepEqual({ path: `/v1/${send.call}`, body: Object.fromEntries(fields) }, expected);
+    assert.deepEqual({ path: `/v1/${send.call}`, body: Object.fromEntries(fields), quiet: send.isQuiet }, { quiet: false, ...expected });
   }
 
-  #respond({ send: number, failed, status = 0, body }: Steps["answers"]): void {
-    const send = number === undefined ? this.#unanswered.at(-1) : this.#history.findLast(({ body }) => JSON.parse(body).send === number);
+  #respond({ send: number, to, failed, status = 0, body }: Steps["answers"]): void {
+    const isAddressed = ({ call, body }: Attempt) => `/v1/${call}` === (to ?? "/v1/hold") && JSON.parse(body).send === number;
+    const send = number === undefined && to === undefined ? this.#unanswered.at(-1) : this.#history.findLast(isAddressed);
     assert(send, "no request to respond to");
     this.#unanswered = this.#unanswered.filter((other) => other !== send);
     const now = this.#clock.now();

@@ -19,11 +19,11 @@ export interface AddressContext {
   readonly network: Network;
   readonly token: AccessToken;
   readonly clock: Clock;
-  /** Called with the response to a hold or a release, before its sender receives it. */
+  /** Called with the response to a request other than a read, before its sender receives it. */
   responded(address: Address, request: Request, response: Response, now: number): void;
   failed(address: Address, since: number, now: number): void;
   timedOut(address: Address, since: number, now: number): void;
-  reportedRole(address: Address, connection: Connection, isLeader: boolean, now: number): void;
+  reportedRole(address: Address, connection: Connection, isLeader: boolean, hasRelease: boolean, now: number): void;
   /** Returns the other IP addresses of the same host name. */
   siblingsOf(address: Address): Address[];
   /** Takes back a request that has not been sent yet. */
@@ -66,9 +66,11 @@ export class Address implements ConnectionListener, Destination {
       if (!request.isOpen) return;
       const now = clock.now();
       if (!("status" in result)) {
-        // The upgrade may have failed for the same reason, so it is retried soon.
-        this.#nextUpgradeAt = Math.min(this.#nextUpgradeAt, now + RECONNECT_INTERVAL_MS);
-        this.#context.failed(this, sentAt, now);
+        if (!request.isLossPoll) {
+          // The upgrade may have failed for the same reason, so it is retried soon.
+          this.#nextUpgradeAt = Math.min(this.#nextUpgradeAt, now + RECONNECT_INTERVAL_MS);
+          this.#context.failed(this, sentAt, now);
+        }
         request.fail(result);
       } else if (result.status === UNAUTHORIZED && token.reloadAfterRejection(sentToken)) {
         this.#nextUpgradeAt = 0;
@@ -125,8 +127,8 @@ export class Address implements ConnectionListener, Destination {
     for (const request of requests) this.#context.reroute(this, request);
   }
 
-  reportedRole(connection: Connection, isLeader: boolean, now: number): void {
-    this.#context.reportedRole(this, connection, isLeader, now);
+  reportedRole(connection: Connection, isLeader: boolean, hasRelease: boolean, now: number): void {
+    this.#context.reportedRole(this, connection, isLeader, hasRelease, now);
   }
 
   responded(connection: Connection, request: Request, response: Response, now: number): void {

@@ -9,8 +9,8 @@ import { BAD_RESPONSE, type Failure, failureOfResponse, NO_CONNECTION, NO_RESPON
 import type { CloseCause, Network, Socket, SocketListener, Target } from "./network.js";
 import type { Request } from "./request.js";
 
-/** The idle timeout of a WebSocket that keeps the process alive. */
-const BLOCKING_IDLE_MS = 250;
+/** The idle timeout of a WebSocket that keeps the process alive. It outlasts the pause between a grant and its loss poll. */
+const BLOCKING_IDLE_MS = 300;
 /** How long a connection attempt runs alone before the other addresses of its name are tried, as in Happy Eyeballs (RFC 8305). */
 const ATTEMPT_DELAY_MS = 250;
 /** The numbers of other requests start at 1. */
@@ -30,8 +30,8 @@ export interface ConnectionListener {
   dialingIsSlow(): void;
   /** Called if the upgrade is slow, with the requests that were waiting for it. The upgrade continues. */
   stalled(requests: readonly Request[]): void;
-  /** Called after each message, unless the connection is retired. */
-  reportedRole(connection: Connection, isLeader: boolean, now: number): void;
+  /** Called after each message, unless the connection is retired. `hasRelease` is whether the message has answered a release. */
+  reportedRole(connection: Connection, isLeader: boolean, hasRelease: boolean, now: number): void;
   responded(connection: Connection, request: Request, response: Response, now: number): void;
   /** Called when a ping gets no response, or the node cannot serve requests. The connection then fails its requests and reads. */
   pingFailed(isSilent: boolean, pingedAt: number, now: number): void;
@@ -93,7 +93,8 @@ export class Connection implements SocketListener {
     if (this.#requests.size === 0) this.#socket.keepProcessAlive(true);
     this.#requests.set(request.n, request);
     if (this.#unsent.push(request) === 1 && this.phase === "open") this.#network.defer(this.#flush);
-    this.#startChecks(request.spec.sentAt);
+    this.wasUsed = true;
+    if (!request.spec.isQuiet) this.#startChecks(request.spec.sentAt);
   }
 
   remove(request: Request): void {
@@ -103,6 +104,7 @@ export class Connection implements SocketListener {
   /** Checks the node's liveness on behalf of a read, until the returned function is called. */
   guardRead(onFailure: (failure: Failure) => void, now: number): () => void {
     this.#reads.add(onFailure);
+    this.wasUsed = true;
     this.#startChecks(now);
     return () => {
       this.#reads.delete(onFailure);
@@ -136,6 +138,7 @@ export class Connection implements SocketListener {
     const now = this.#clock.now();
     const liveness = this.#liveness ?? this.#open(now);
     let roundTripMs = NEVER;
+    let hasRelease = false;
     for (const entry of responses) {
       const { n, status, body } = asFields(entry);
       const response = { status: Number(status), body: asFields(body) };
@@ -143,6 +146,7 @@ export class Connection implements SocketListener {
       this.hasResponded = true;
       if (request !== undefined) {
         roundTripMs = Math.min(roundTripMs, now - request.spec.sentAt);
+        hasRelease ||= request.spec.call === "release";
         this.remove(request);
         this.#listener.responded(this, request, response, now);
       } else if (n === PING_NUMBER) {
@@ -151,7 +155,7 @@ export class Connection implements SocketListener {
       }
     }
     liveness.onMessage(now, roundTripMs);
-    if (!this.isRetired) this.#listener.reportedRole(this, leader === true, now);
+    if (!this.isRetired) this.#listener.reportedRole(this, leader === true, hasRelease, now);
   }
 
   closed(cause: CloseCause, failure = cause === "malformed" ? MALFORMED : CLOSED): void {
@@ -164,6 +168,11 @@ export class Connection implements SocketListener {
     return this.#requests.size > 0 || this.#reads.size > 0;
   }
 
+  get #needsChecks(): boolean {
+    for (const { spec } of this.#requests.values()) if (!spec.isQuiet) return true;
+    return this.#reads.size > 0;
+  }
+
   #open(now: number): Liveness {
     this.phase = "open";
     this.#liveness = new Liveness(now - this.startedAt);
@@ -171,7 +180,7 @@ export class Connection implements SocketListener {
     this.#closeAfterIdleTimeout();
     this.#listener.opened();
     this.#flush();
-    if (this.#isBusy) this.#startChecks(now);
+    if (this.#needsChecks) this.#startChecks(now);
     return this.#liveness;
   }
 
@@ -194,7 +203,6 @@ export class Connection implements SocketListener {
   };
 
   #startChecks(now: number): void {
-    this.wasUsed = true;
     if (this.#liveness?.onBusy(now)) this.#scheduleCheck(this.#liveness, now);
   }
 
@@ -205,7 +213,7 @@ export class Connection implements SocketListener {
 
   #check(liveness: Liveness): void {
     const now = this.#clock.now();
-    const action = liveness.check(now, this.#isBusy);
+    const action = liveness.check(now, this.#needsChecks);
     this.#scheduleCheck(liveness, now);
     if (action === "dead") this.#failPing(SILENT, now);
     if (action !== "ping") return;

@@ -3,7 +3,7 @@ import type { Failure } from "./failure.js";
 
 export const SUBPROTOCOL = "leasehold.v1";
 
-export type Call = "hold" | "release" | "lock" | "locks" | "watch";
+export type Call = "hold" | "await-loss" | "release" | "lock" | "locks" | "watch";
 
 export interface PlainRequest {
   readonly call: Call;
@@ -39,8 +39,11 @@ export interface Socket {
 export interface Network {
   /** Whether a WebSocket keeps the process alive regardless of {@link Socket.keepProcessAlive}. */
   readonly socketsBlockExit: boolean;
-  /** How many watches may use long polls, each of which occupies a connection. The others poll at intervals. */
-  readonly watchLongPollsMax: number;
+  /**
+   * How many watches may use long polls, each of which occupies a connection. The others poll at intervals. With 0, holders open no loss
+   * polls over plain HTTP either.
+   */
+  readonly optionalLongPollsMax: number;
   /** Resolves a host name to its IP addresses. Undefined if the runtime does not let the client choose an address. */
   readonly resolve?: (name: string) => Promise<readonly string[]>;
   /** Sends a plain HTTP request and returns a function that cancels it. */

@@ -59,7 +59,7 @@ export function createNodeNetwork(ca: string | undefined): Network {
 
   return {
     socketsBlockExit: false,
-    watchLongPollsMax: LONG_POLLS_MAX,
+    optionalLongPollsMax: LONG_POLLS_MAX,
     resolve: async (name) => (await lookup(name, { all: true })).map(({ address }) => address),
     post(target, { call, body, pool }, token, done) {
       let current: ClientRequest;

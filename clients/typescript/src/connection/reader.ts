@@ -116,7 +116,7 @@ export class Reader {
 
   /** Waits briefly for events after a revision. Retries until the signal aborts. */
   async poll(selector: Selector, after: string, signal: AbortSignal): Promise<Fields> {
-    const isLong = this.#longPollCount < this.#transport.network.watchLongPollsMax;
+    const isLong = this.#longPollCount < this.#transport.network.optionalLongPollsMax;
     // The minimum for a long poll avoids a busy loop if a node responds without waiting.
     const nextPollAt = monotonic() + (isLong ? BACKOFF_MIN_MS : POLL_INTERVAL_MS);
     if (isLong) this.#longPollCount += 1;

@@ -7,8 +7,10 @@ export interface RequestSpec {
   /** JSON. */
   readonly body: string;
   readonly kind: RequestKind;
-  /** How long the node may delay its response (long poll). */
+  /** How long the node may delay its response (long poll). Infinite for a loss poll. */
   readonly waitMs: number;
+  /** Whether no response is needed soon, so that the request starts no liveness checks. */
+  readonly isQuiet?: boolean;
   readonly sentAt: number;
 }
 
@@ -47,7 +49,17 @@ export class Request<S extends RequestSpec = RequestSpec> {
   }
 
   get isRead(): boolean {
-    return this.spec.call !== "hold" && this.spec.call !== "release";
+    return this.spec.call !== "hold" && this.spec.call !== "release" && !this.isLossPoll;
+  }
+
+  /** The outcome of a loss poll is no evidence about its address: a proxy may end the poll, and an older node rejects it. */
+  get isLossPoll(): boolean {
+    return this.spec.call === "await-loss";
+  }
+
+  /** Returns whether both requests were sent on the same WebSocket, or as plain requests to the same address. */
+  sharesConnectionWith(other: Request): boolean {
+    return this.address === other.address && this.connection === other.connection;
   }
 
   respond(response: Response): void {

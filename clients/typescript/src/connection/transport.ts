@@ -106,7 +106,8 @@ export class Transport implements AddressContext {
     return verdict;
   }
 
-  responded(address: Address, { spec }: Request, response: Response, now: number): void {
+  responded(address: Address, { spec, isLossPoll }: Request, response: Response, now: number): void {
+    if (isLossPoll) return;
     if (isResult(response) || this.recordError(address, spec, response, now) === "final") this.pool.onSuccess(address, now);
   }
 
@@ -118,9 +119,10 @@ export class Transport implements AddressContext {
     if (this.pool.onTimeout(address, since, now)) this.#reconnect(address);
   }
 
-  reportedRole(address: Address, connection: Connection, isLeader: boolean, now: number): void {
+  /** Only a client that releases locks gains from the leader, so others stay at a follower. */
+  reportedRole(address: Address, connection: Connection, isLeader: boolean, hasRelease: boolean, now: number): void {
     const previous = this.pool.current;
-    const shouldSearch = this.pool.onRole(address, isLeader, now);
+    const shouldSearch = (isLeader || hasRelease) && this.pool.onRole(address, isLeader, now);
     if (address !== this.pool.current && !connection.wasUsed) connection.retire();
     else if (previous !== this.pool.current) this.disconnect(address);
     if (shouldSearch) this.#searchForLeader(now);

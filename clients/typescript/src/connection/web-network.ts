@@ -14,7 +14,7 @@ export function createWebNetwork(): Network {
   return {
     socketsBlockExit: IS_DENO_OR_BUN && !IS_PAGE,
     // A browser allows six connections per host across all tabs, so even one long poll per tab could block a release.
-    watchLongPollsMax: IS_DENO_OR_BUN ? LONG_POLLS_MAX : 0,
+    optionalLongPollsMax: IS_DENO_OR_BUN ? LONG_POLLS_MAX : 0,
     post({ url }, { call, body }, token, done) {
       const cancel = new AbortController();
       const headers = { "content-type": "application/json", ...headersFor(token) };

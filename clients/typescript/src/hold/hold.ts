@@ -52,8 +52,12 @@ export interface Attempt extends RequestSpec {
 const [LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS] = [1 / 6, 10_000];
 /** The response timeout on top of the long poll duration, as a fraction of the TTL and as an upper bound. */
 const [TIMEOUT_TTL_FRACTION, TIMEOUT_MAX_MS] = [1 / 12, 2_500];
-/** Upper bound on the delay between renewals. A lock that is released within the delay needs no renewal. */
-const RENEWAL_DELAY_MAX_MS = 1_000;
+/** The interval between renewals, as a fraction of the lease and as an upper bound. It leaves time for an outage of half the TTL. */
+const [RENEWAL_LEASE_FRACTION, RENEWAL_INTERVAL_MAX_MS] = [1 / 4, 10_000];
+/** A lock that is held for less than this needs no loss poll. */
+export const LOSS_POLL_DELAY_MS = 250;
+/** A waiter with this many requests ahead of it, after a whole long poll, is not about to be granted. */
+const QUIET_AHEAD_MIN = 2;
 /** The first backoff, and the minimum interval between long polls in case a node responds early. */
 const RETRY_DELAY_MS = 50;
 /** Maximum number of requests in flight. */
@@ -82,6 +86,12 @@ export class Hold {
   #sendAt: number;
   /** The most recent request, if it succeeded. The next request is scheduled relative to it. */
   #lastCompleted: Attempt | undefined;
+  /** The request that a node answers once the locks are lost. It is not in `#pending`, and never times out. */
+  #lossPoll: Attempt | undefined;
+  /** When to open a loss poll. Never until the next successful renewal. */
+  #lossPollAt = NEVER;
+  /** The number of requests ahead in the queue, from the last `waiting` response. */
+  #aheadCount = 0;
   #holdRequestCount = 0;
   #token: bigint | undefined;
   /** The time by which the hold has expired on the cluster, even if the last request was granted. */
@@ -181,7 +191,7 @@ export class Hold {
   get wakeAt(): number {
     if (this.#isFinished) return NEVER;
     const soonest = this.#current?.timeoutAt ?? this.#dueAt;
-    if (this.#state.kind === "held") return Math.min(soonest, this.#state.deadline);
+    if (this.#state.kind === "held") return Math.min(soonest, this.#state.deadline, this.#lossPollDueAt);
     return this.#state.kind === "waiting" ? Math.min(soonest, this.#unreachableAt) : soonest;
   }
 
@@ -202,7 +212,9 @@ export class Hold {
       this.#retry(now);
     }
     this.checkDeadlines(now);
-    return this.#isFinished || this.#current || now < this.#dueAt ? undefined : this.#startAttempt(now);
+    if (this.#isFinished) return undefined;
+    if (!this.#current && now >= this.#dueAt) return this.#startAttempt(now);
+    return now >= this.#lossPollDueAt ? this.#startLossPoll(now) : undefined;
   }
 
   /** Applies the state transitions that are due at `now`. */
@@ -293,13 +305,27 @@ export class Hold {
 
   /** Returns whether a response to this request would still be applied. */
   isPending(request: Attempt): boolean {
-    return this.#pending.includes(request);
+    return request === this.#lossPoll || this.#pending.includes(request);
+  }
+
+  /**
+   * Leaves it to the next successful renewal to open another loss poll. When a node fails, its holders therefore reconnect one after
+   * another, the most urgent first.
+   */
+  endLossPoll(): void {
+    this.#lossPoll = undefined;
+    this.#lossPollAt = NEVER;
   }
 
   onResponse(request: Attempt, response: Response, now: number): void {
     this.checkDeadlines(now);
     if (!this.isPending(request)) return;
     const reply = response.status === 200 ? parseReply(response.body) : undefined;
+    if (request === this.#lossPoll) {
+      this.endLossPoll();
+      if (reply?.state === "lost") this.#applyHoldReply(request, reply, now);
+      return;
+    }
     if (reply === undefined) {
       this.#applyError(request, response, now);
       return;
@@ -310,6 +336,7 @@ export class Hold {
 
   /** Handles a dropped connection by retrying, without counting a failure. */
   onInterruption(request: Attempt, now: number): void {
+    if (request === this.#lossPoll) this.endLossPoll();
     this.#pending = this.#pending.filter((other) => other !== request);
     if (request !== this.#current) return;
     // The delay avoids a busy loop if a proxy drops every long poll at once.
@@ -318,6 +345,7 @@ export class Hold {
 
   /** Handles a request that ended without a usable response. */
   onFailure(request: Attempt, failure: Failure, now: number): void {
+    if (request === this.#lossPoll) this.endLossPoll();
     if (!this.isPending(request)) return;
     this.#pending = this.#pending.filter((other) => other !== request);
     this.#recordFailure(request, failure, now);
@@ -361,9 +389,25 @@ export class Hold {
     const { sentAt, waitMs } = this.#lastCompleted;
     const { ttlMs } = this.#spec;
     if (this.#isConfirming) return sentAt;
+    if (this.#state.kind === "held") {
+      // The maximum hold cuts only the local deadline. Renewals would otherwise become ever more frequent towards it.
+      const leaseMs = this.#state.deadline === this.#maxHoldEndsAt ? ttlMs : this.#state.deadline - sentAt;
+      return sentAt + Math.floor(Math.min(leaseMs * RENEWAL_LEASE_FRACTION, RENEWAL_INTERVAL_MAX_MS));
+    }
     if (!this.mayLongPoll) return sentAt + Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS);
-    if (this.#state.kind === "held") return sentAt + Math.min(ttlMs * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MAX_MS);
     return sentAt + (waitMs > 0 ? RETRY_DELAY_MS : 0);
+  }
+
+  get #lossPollDueAt(): number {
+    return this.mayLongPoll ? this.#lossPollAt : NEVER;
+  }
+
+  #startLossPoll(now: number): Attempt {
+    const body = `{"id":"${this.#spec.fields.id}","token":"${this.#token}"}`;
+    const call = "await-loss";
+    this.#lossPoll = { call, body, kind: "renewal", waitMs: NEVER, isQuiet: true, sentAt: now, timeoutAt: NEVER, ttlMs: 0, url: "" };
+    this.#lossPollAt = NEVER;
+    return this.#lossPoll;
   }
 
   #startAttempt(now: number): Attempt {
@@ -374,7 +418,8 @@ export class Hold {
     const ttlMs = this.#isAwaitingGrant ? Math.min(this.#spec.ttlMs, QUEUED_TTL_MAX_MS) : this.#spec.ttlMs;
     const body = this.#isReleasing ? this.#releaseBody : this.#nextHoldBody(now, ttlMs, waitMs);
     const timeoutAt = now + (waitMs ?? 0) + this.#responseTimeoutMs;
-    this.#current = { call, body, kind: this.#kind, waitMs: waitMs ?? 0, sentAt: now, timeoutAt, ttlMs, url: "" };
+    const isQuiet = Boolean(waitMs && this.#lastCompleted?.waitMs) && this.#aheadCount >= QUIET_AHEAD_MIN;
+    this.#current = { call, body, kind: this.#kind, waitMs: waitMs ?? 0, isQuiet, sentAt: now, timeoutAt, ttlMs, url: "" };
     this.#pending =
       this.#pending.length === 0 || !this.mayLongPoll ? [this.#current] : [...this.#pending, this.#current].slice(-PENDING_MAX);
     return this.#current;
@@ -388,7 +433,7 @@ export class Hold {
   /** The `wait_ms` of the next hold request. It is 0 until the node has responded, so that a hung node is detected quickly. */
   get #waitMs(): number | undefined {
     const { ttlMs, shouldWait } = this.#spec;
-    if (!shouldWait && this.#token === undefined) return undefined;
+    if (!shouldWait || this.#token !== undefined) return undefined;
     return this.#isResponsive && this.mayLongPoll && !this.#isStateStale && !this.#isConfirming
       ? Math.floor(Math.min(ttlMs * LONG_POLL_TTL_FRACTION, LONG_POLL_MAX_MS))
       : 0;
@@ -419,6 +464,7 @@ export class Hold {
         return this.#applyGrant(request, reply, now);
       case "waiting":
         this.isQueued = true;
+        this.#aheadCount = reply.aheadCount;
         this.#isConfirming = false;
         this.#recordSuccess(request);
         return undefined;
@@ -451,7 +497,12 @@ export class Hold {
     }
     this.#token = grants[0].token;
     this.confirmationCount += 1;
-    if (previous === undefined) this.#maxHoldEndsAt = now + (this.#spec.maxHoldMs ?? NEVER);
+    if (previous === undefined) {
+      this.#maxHoldEndsAt = now + (this.#spec.maxHoldMs ?? NEVER);
+      this.#lossPollAt = now + LOSS_POLL_DELAY_MS;
+    } else if (this.#lossPoll === undefined) {
+      this.#lossPollAt = Math.min(this.#lossPollAt, now);
+    }
     this.#state = { kind: "held", grants, deadline: Math.min(Math.max(deadline, previous?.deadline ?? deadline), this.#maxHoldEndsAt) };
     this.#recordSuccess(request);
     return undefined;
@@ -494,8 +545,11 @@ export class Hold {
   #retry(now: number): void {
     this.#failingSince = Math.min(this.#failingSince, now);
     this.#failureCount += 1;
+    // The poll's node may be the one that has failed.
+    this.endLossPoll();
     const rounds = this.#failureCount / this.addressCount;
-    this.#sendAgainAt(now + (Number.isInteger(rounds) ? Math.min(RETRY_DELAY_MS * 2 ** (rounds - 1), this.#responseTimeoutMs) : 0));
+    const longestMs = this.#state.kind === "held" ? this.#responseTimeoutMs / 2 : this.#responseTimeoutMs;
+    this.#sendAgainAt(now + (Number.isInteger(rounds) ? Math.min(RETRY_DELAY_MS * 2 ** (rounds - 1), longestMs) : 0));
   }
 
   #sendAgainAt(time: number): void {
@@ -510,6 +564,7 @@ export class Hold {
     if (this.#isWorkRunning && state.kind === "lost" && state.reason !== "released") this.#exitStatus = LOST_STATUS;
     this.#state = state;
     this.#pending = [];
+    this.endLossPoll();
     this.#sendAgainAt(now);
     this.mayStart = true;
     this.#isReleasing = true;

@@ -1,6 +1,6 @@
 import { type Clock, NEVER } from "../common/clock.js";
 import type { MultiMap } from "../common/multi-map.js";
-import { clearTimeout, IS_PAGE, setTimeout, type Timer, unref } from "../common/runtime.js";
+import { clearTimeout, IS_PAGE, setBackgroundTimeout, setTimeout, type Timer, unref } from "../common/runtime.js";
 import { Slots, type SlotUser } from "../common/slots.js";
 import type { WorkOutcome } from "../common/work-outcome.js";
 import { type Failure, type NodeFailure, TIMED_OUT } from "../connection/failure.js";
@@ -15,7 +15,7 @@ import {
   STARTING_HOLDS_MAX,
 } from "../selection/constants.js";
 import type { Response } from "../selection/verdict.js";
-import type { Attempt, HeldState, Hold, State } from "./hold.js";
+import { type Attempt, type HeldState, type Hold, LOSS_POLL_DELAY_MS, type State } from "./hold.js";
 import { errorForState } from "./state-error.js";
 
 /** Maximum interval between clock checks. Timers stop during a suspend, so a long timer would detect an expiry late. */
@@ -92,6 +92,8 @@ export class Renewer implements Sender<Attempt>, SlotUser {
   #timer: Timer | undefined;
   #timerAt = NEVER;
   #isTimerUnrefed = false;
+  #pageTimer: Timer | undefined;
+  #pageTimerAt = NEVER;
   #reportWaitAt: number;
   /** The time from which the release is retried only once per round. See {@link RELEASE_ROUND_MS}. */
   #retryRoundsStartAt = NEVER;
@@ -244,11 +246,15 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     void Promise.resolve().then(() => this.#step());
   }
 
-  responded({ spec, address }: Request<Attempt>, response: Response): void {
+  responded(request: Request<Attempt>, response: Response): void {
     const now = this.#readClock();
-    this.#responder = address;
+    if (!request.isLossPoll) {
+      this.#responder = request.address;
+      // Only the renewals on its connection show that a loss poll is still alive.
+      if (this.#requests.some((other) => other.isLossPoll && !other.sharesConnectionWith(request))) this.#hold.endLossPoll();
+    }
     this.#readPool();
-    this.#hold.onResponse(spec, response, now);
+    this.#hold.onResponse(request.spec, response, now);
     this.#step(now);
   }
 
@@ -390,11 +396,12 @@ export class Renewer implements Sender<Attempt>, SlotUser {
 
   #acquireLongPoll(): boolean {
     const { state, isQueued } = this.#hold;
+    const { pool, network } = this.#context.transport;
     // A hold takes a slot only once it is queued, so that the slots go to the front of the queue.
-    if (((state.kind === "waiting" && isQueued) || state.kind === "held") && this.#context.transport.pool.current.isPlain) {
+    if (((state.kind === "waiting" && isQueued) || state.kind === "held") && pool.current.isPlain) {
       this.#usesLongPolls = true;
       // Waiters have priority: without a long poll a waiter leaves a granted lock idle, whereas a holder only detects a loss later.
-      return state.kind === "held" ? longPolls.acquireSpare(this) : longPolls.acquire(this);
+      return state.kind === "held" ? network.optionalLongPollsMax > 0 && longPolls.acquireSpare(this) : longPolls.acquire(this);
     }
     this.#releaseLongPoll();
     return true;
@@ -424,9 +431,11 @@ export class Renewer implements Sender<Attempt>, SlotUser {
 
   #schedule(now: number): void {
     const dueAt = now >= this.#retryRoundsStartAt ? this.#nextRoundAt : this.#hold.wakeAt;
-    const wakeAt = Math.min(dueAt, this.#roundEndsAt, this.#confirmDeadline, now + CLOCK_CHECK_MS);
-    // Reuse a timer that fires earlier, so that a short hold needs only one. Pages always set a new timer, because browsers throttle
-    // chained timers.
+    if (IS_PAGE) this.#setPageTimer(this.#hold.state.kind === "held" ? dueAt : NEVER, now);
+    // Reuse a timer that fires earlier. The first one fires before a loss poll can be due, so that a short hold needs no other. Pages
+    // always set a new timer, because browsers throttle chained timers.
+    const checkAt = now + (this.#timer === undefined ? LOSS_POLL_DELAY_MS : CLOCK_CHECK_MS);
+    const wakeAt = Math.min(dueAt, this.#roundEndsAt, this.#confirmDeadline, checkAt);
     const keepsProcessAlive = this.#retryRoundsStartAt === NEVER || this.#confirmDeadline !== NEVER;
     if (wakeAt < this.#timerAt || IS_PAGE || (keepsProcessAlive && this.#isTimerUnrefed)) {
       clearTimeout(this.#timer);
@@ -447,8 +456,20 @@ export class Renewer implements Sender<Attempt>, SlotUser {
     }
   }
 
+  /**
+   * Keeps a background tab renewing. Once five timers have each been set by the previous one, as the clock checks between two renewals are,
+   * a browser delays the next by up to a minute. This timer is set by the response to the last renewal, and the checks leave it alone.
+   */
+  #setPageTimer(dueAt: number, now: number): void {
+    if (dueAt === this.#pageTimerAt) return;
+    clearTimeout(this.#pageTimer);
+    this.#pageTimerAt = dueAt;
+    if (dueAt !== NEVER) this.#pageTimer = setBackgroundTimeout(() => this.#step(), Math.ceil(dueAt - now));
+  }
+
   #finish(): void {
     clearTimeout(this.#timer);
+    clearTimeout(this.#pageTimer);
     if (this.#onPageHide !== undefined) page.removeEventListener?.("pagehide", this.#onPageHide);
     const listeners = this.#finishListeners;
     this.#finishListeners = undefined;

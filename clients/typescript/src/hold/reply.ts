@@ -1,10 +1,10 @@
 import { arrayField, type Fields, stringField, tokenField } from "../common/fields.js";
 import { type Grant, type LossReason, parseMode } from "../common/grant.js";
 
-/** The result of a hold or a release. */
+/** The result of a hold, a loss poll or a release. */
 export type Reply =
   | { readonly state: "held"; readonly ttlMs: number; readonly grants: readonly [Grant, ...Grant[]] }
-  | { readonly state: "waiting" }
+  | { readonly state: "waiting"; readonly aheadCount: number }
   | { readonly state: "lost"; readonly reason: LossReason; readonly note: string }
   | { readonly state: "refused"; readonly reason: "held" | "deadlock"; readonly cycle: readonly string[] }
   /** The response to a release. `reason` is set if the locks had already been lost. */
@@ -14,14 +14,14 @@ const LOSS_REASONS: ReadonlySet<string> = new Set<LossReason>(["released", "expi
 
 /** Decodes the body of a response with status 200. Returns undefined if a node would not send it. */
 export function parseReply(body: Fields): Reply | undefined {
-  const { state, ttl_ms: ttlMs, released } = body;
+  const { state, ttl_ms: ttlMs, ahead, released } = body;
   const reason = stringField(body, "reason");
   if (typeof released === "boolean") return { state: "ended", reason: released || !reason ? undefined : parseLossReason(reason) };
   if (state === "held") {
     const grants = arrayField(body, "locks").map(parseGrant);
     return typeof ttlMs === "number" && ttlMs > 0 && areGrants(grants) ? { state, ttlMs, grants } : undefined;
   }
-  if (state === "waiting") return { state };
+  if (state === "waiting") return { state, aheadCount: typeof ahead === "number" ? ahead : 0 };
   if (state === "lost") return { state, reason: parseLossReason(reason), note: stringField(body, "note") };
   if (state === "refused")
     return { state, reason: reason === "deadlock" ? reason : "held", cycle: arrayField(body, "cycle").map(formatCycleEntry) };

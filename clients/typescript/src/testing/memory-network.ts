@@ -15,7 +15,7 @@ type Body = HoldRequest & { readonly name?: string; readonly prefix?: string; re
 export function createMemoryNetwork(table: LockTable): Network {
   return {
     socketsBlockExit: false,
-    watchLongPollsMax: Number.POSITIVE_INFINITY,
+    optionalLongPollsMax: Number.POSITIVE_INFINITY,
     post(_target, { call, body }, _token, done) {
       // Escaped backslashes are removed, because they start no escape sequence.
       if (!LONE_SURROGATE.test(body.replaceAll("\\\\", ""))) return serve(table, call, JSON.parse(body), done);
@@ -42,7 +42,7 @@ export function createMemoryNetwork(table: LockTable): Network {
   };
 }
 
-/** Responds once the call has a new result or `wait_ms` has passed. Returns a function that cancels the wait. */
+/** Responds once the call has a new result or `wait_ms` has passed, which a loss poll lacks. Returns a function that cancels the wait. */
 function serve(table: LockTable, call: Call, request: Body, done: (response: Response) => void): () => void {
   let read: ReturnType<typeof apply>;
   try {
@@ -64,7 +64,7 @@ function serve(table: LockTable, call: Call, request: Body, done: (response: Res
   };
   const timer = request.wait_ms ? setBackgroundTimeout(() => check(true), request.wait_ms) : undefined;
   table.listeners.add(check);
-  check(timer === undefined);
+  check(timer === undefined && call !== "await-loss");
   return cancel;
 }
 
@@ -77,7 +77,11 @@ function apply(table: LockTable, call: Call, request: Body): () => [body: Fields
     case "hold": {
       const hold = table.hold(request);
       table.renew(request.id);
-      return () => [hold.response, hold.response.state !== (request.token === undefined ? "waiting" : "held")];
+      return () => [hold.response, hold.response.state !== "waiting"];
+    }
+    case "await-loss": {
+      const hold = table.hold(request);
+      return () => [hold.response, hold.response.state === "lost"];
     }
     case "release":
       table.release(request.id);
