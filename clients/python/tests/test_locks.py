@@ -203,7 +203,7 @@ class AsyncLockTest(unittest.IsolatedAsyncioTestCase):
             self.assertEqual([(await events.next(TIMEOUT_S)).type for _ in range(2)], ["granted", "released"])
 
     async def test_lock_is_renewed_while_the_event_loop_is_blocked(self):
-        async with self.locks.lock("orders") as lock:
+        async with self.locks.lock("orders", ttl=6) as lock:
             wait_for_renewal(lock)
 
     async def test_results_are_by_name_and_in_seconds(self):

@@ -78,7 +78,7 @@ class RuntimeTest(unittest.TestCase):
 
     def test_lock_is_renewed_while_monotonic_time_is_frozen(self):
         frozen = SimpleNamespace(**{**vars(time), "monotonic": lambda: 1.0})
-        with mock.patch("asyncio.base_events.time", frozen), FakeLocks().lock("orders") as lock:
+        with mock.patch("asyncio.base_events.time", frozen), FakeLocks().lock("orders", ttl=6) as lock:
             wait_for_renewal(lock)
 
     def test_lock_is_renewed_while_a_greenlet_is_cpu_bound(self):

@@ -5,6 +5,7 @@ import unittest
 from pathlib import Path
 
 from leasehold_client._common.clock import SuspendAwareClock
+from leasehold_client._connection.call import HOLD_PATH, LOSS_PATH
 from leasehold_client._connection.failure import RANK_NO_CONNECTION, RANK_NO_RESPONSE, Failure
 from leasehold_client._hold.state_machine import StateMachine
 
@@ -18,7 +19,8 @@ class VectorRunner:
         self.machine = None
         self.unchecked = []  # Requests that no `sends` step has matched yet.
         self.requests = []
-        self.unanswered = []
+        self.unanswered = []  # Without the loss polls.
+        self.lists_loss_polls = False
 
     def run_step(self, step):
         ((kind, args),) = step.items()
@@ -31,12 +33,14 @@ class VectorRunner:
         if kind == "clock" and args.get("unpolled"):
             return None
         while request := self.machine.next_request(self.clock.now()):
-            self.unchecked.append(request)
+            if request.path != LOSS_PATH or self.lists_loss_polls:
+                self.unchecked.append(request)
 
     def start(self, args):
         fields = {"id": "0123456789abcdef0123456789abcdef", "locks": args["locks"]}
         self.machine = StateMachine(fields, ttl=args["ttl_ms"], wait=args["wait"], timeout=args["timeout_ms"], now=self.clock.now())
         self.machine.address_count = args["nodes"]
+        self.lists_loss_polls = args.get("loss_polls", False)
         self.delay_ms(args.get("delay_ms", 0))
 
     def delay_ms(self, delay):
@@ -46,14 +50,16 @@ class VectorRunner:
         assert self.unchecked, "no request was sent"
         request = self.unchecked.pop(0)
         self.requests.append(request)
-        self.unanswered.append(request)
-        actual = {"path": request.path, "body": {field: request.body.get(field) for field in args["body"]}}
-        assert actual == args, f"actual request: {request}"
+        if request.path != LOSS_PATH:
+            self.unanswered.append(request)
+        actual = {"path": request.path, "body": {field: request.body.get(field) for field in args["body"]}, "quiet": request.is_quiet}
+        assert actual == {"quiet": False, **args}, f"actual request: {request}"
 
     def respond(self, args):
-        candidates = (
-            [request for request in self.requests if request.body.get("send") == args["send"]] if "send" in args else self.unanswered
-        )
+        candidates = self.unanswered
+        if "send" in args or "to" in args:
+            wanted = args.get("to", HOLD_PATH), args.get("send")
+            candidates = [request for request in self.requests if (request.path, request.body.get("send")) == wanted]
         request = candidates[-1]
         self.unanswered = [other for other in self.unanswered if other is not request]
         if "failed" in args:

@@ -86,12 +86,22 @@ class AtLeastTest(LogTestCase):
         self.assertEqual(messages[-1], 'at_least was cut short: lost report: force-released ("stuck")')
 
 
+class RenewalTest(unittest.TestCase):
+    def test_renewals_keep_their_interval_until_the_maximum_hold(self):
+        machine = StateMachine({"id": "1"}, ttl=30_000, wait=True, timeout=None, now=0, max_hold=20_000)
+        machine.may_long_poll = False
+        for now in 0, 7_500, 15_000:
+            self.assertEqual(machine.wake_at, now)
+            machine.on_response(machine.next_request(now).number, 200, {"state": "held", "ttl_ms": 30_000, "locks": [{"token": "1"}]}, now)
+        self.assertEqual(machine.wake_at, 20_000)
+
+
 class FailureAttributionTest(unittest.TestCase):
     def failure_at_expiry(self, *times):
         """Acquires a lock with a 30 s TTL, sends a renewal that gets no response, polls at `times`, and returns the failure message."""
         machine = StateMachine({"id": "1"}, ttl=30_000, wait=True, timeout=None, now=0)
         machine.on_response(machine.next_request(0).number, 200, {"state": "held", "ttl_ms": 30_000, "locks": [{"token": "1"}]}, 0)
-        for now in 1_000, *times:
+        for now in 7_500, *times:
             machine.next_request(now)
         self.assertEqual(machine.state, LOST)
         return str(machine.failure or "")
@@ -106,6 +116,6 @@ class FailureAttributionTest(unittest.TestCase):
         self.assertEqual(str(machine.failure), "no quorum (HTTP 503)")
 
     def test_failure_is_attributed_to_a_node_only_if_the_client_was_not_paused(self):
-        self.assertEqual(self.failure_at_expiry(8_500, 30_000), "request timed out")
+        self.assertEqual(self.failure_at_expiry(10_000, 30_000), "request timed out")
         self.assertEqual(self.failure_at_expiry(60_000), "")
         self.assertEqual(self.failure_at_expiry(29_900, 30_000), "")

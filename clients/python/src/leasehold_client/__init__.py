@@ -29,8 +29,8 @@ Processes:
 
 Connections and logging:
 
-- All locks share one WebSocket, preferably to the leader. If a node or proxy rejects it, the client uses plain requests, with at most 100
-  long polls.
+- All locks share one WebSocket, which moves to the leader after a release. If a node or proxy rejects it, the client uses plain requests,
+  with at most 100 long polls. At most 50 held locks then detect a force-release at once, and the others at their next renewal.
 - More than 100 watches take turns, which delays events. Watch a prefix instead.
 - After a second of waiting, the logger `leasehold_client` warns with the lock's holder or the failing node, at most every 10 s.
 """

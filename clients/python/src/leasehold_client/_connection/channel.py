@@ -8,7 +8,7 @@ from typing import Any, Protocol
 from .._selection.constants import BATCH_BYTES_MAX, IDLE_MS, UPGRADE_FALLBACK_MS, UPGRADE_RETRY_MS
 from .._selection.liveness import DEAD, PING, Liveness
 from .._selection.responses import FINAL, ErrorResponse
-from .call import HOLD_PATH, Call
+from .call import CALL_NAMES, LOSS_PATH, RELEASE_PATH, Call
 from .dialer import Dialer
 from .failure import PingFailed, ProtocolError, Unresponsive
 from .frames import CLOSE, NORMAL_CLOSURE, TEXT, Closed, frame, is_accepted, new_key, read_message, upgrade_headers
@@ -42,7 +42,8 @@ class ChannelOwner(Protocol):
 
     def on_retired(self, channel: Channel) -> None: ...
 
-    def on_role(self, channel: Channel, is_leader: bool, now: float) -> None: ...
+    def on_role(self, channel: Channel, is_leader: bool, has_release: bool, now: float) -> None:
+        """Reports the role in a message. `has_release` is whether the message answers a release."""
 
     def on_upgrade_failure(self, calls: list[Call]) -> None:
         """Takes over the calls that were waiting for a failed or slow upgrade."""
@@ -84,9 +85,9 @@ class Channel:
 
     def send(self, call: Call) -> None:
         self._last_number = call.number = self._last_number + 1
-        call.abort = self._cancel
+        call.abort, call.channel, self.was_used = self._cancel, self, True
         self.calls[call.number] = call
-        if self._liveness.due_at == math.inf:
+        if self._liveness.due_at == math.inf and not call.request.is_quiet:
             self._start_checks()
         if self.is_open:
             if not self._unsent:
@@ -96,6 +97,7 @@ class Channel:
     def add_read(self, failure: asyncio.Future[Exception]) -> None:
         """Checks the node's liveness for a read, until `remove_read`. `failure` receives the error if the check fails."""
         self._reads.add(failure)
+        self.was_used = True
         if self._liveness.due_at == math.inf:
             self._start_checks()
 
@@ -158,15 +160,17 @@ class Channel:
         else:
             self._close()
 
+    def _needs_checks(self) -> bool:
+        return bool(self._reads) or not all(call.request.is_quiet for call in self.calls.values())
+
     def _start_checks(self) -> None:
-        self.was_used = True
         if self.is_open:
             self._liveness.on_busy(self._loop.time() * 1000)
             self._loop.call_at(self._liveness.due_at / 1000, self._check_liveness)
 
     def _check_liveness(self) -> None:
         now = self._loop.time() * 1000
-        action = self._liveness.check(now, is_busy=bool(self.calls or self._reads) and not self._is_closed)
+        action = self._liveness.check(now, is_busy=not self._is_closed and self._needs_checks())
         if action == PING:
             self._pinged_at = now
             self._write(frame(TEXT, PING_MESSAGE))
@@ -214,7 +218,9 @@ class Channel:
         if not self.is_open:
             self._open(now)
         if not self._is_retired:
-            owner.on_role(self, message.get("leader") is True, now)
+            answered = (self.calls.get(number) for number, _, _ in responses)
+            has_release = any(call is not None and call.request.path == RELEASE_PATH for call in answered)
+            owner.on_role(self, message.get("leader") is True, has_release, now)
         last_sent_at, has_succeeded, ping_error = -math.inf, False, None
         for number, status, body in responses:
             call = self.calls.pop(number, None)
@@ -230,8 +236,9 @@ class Channel:
                 self.retire()
                 call.sender.on_interruption(call)
                 continue
-            if is_result(status, body) or owner.record_error(ErrorResponse(status, body), request.kind, request.sent_at) == FINAL:
-                has_succeeded = True
+            if request.path != LOSS_PATH:  # Its response does not show whether the node can serve locks.
+                if is_result(status, body) or owner.record_error(ErrorResponse(status, body), request.kind, request.sent_at) == FINAL:
+                    has_succeeded = True
             call.sender.on_response(call, status, body)
         self._liveness.on_message(now, now - last_sent_at)
         if has_succeeded:
@@ -248,7 +255,7 @@ class Channel:
         self._liveness = Liveness(now - self.started_at)
         self._owner.on_open()
         self._check_idle()
-        if self.calls or self._reads:
+        if self._needs_checks():
             self._start_checks()
         self._unsent = list(self.calls.values())
         self._flush()
@@ -263,7 +270,7 @@ class Channel:
         """Returns the frames for these calls. A request that is too large for a message, or not serializable, is sent as a POST instead."""
         batch: list[Any] = []
         for call in calls:
-            batch.append({"n": call.number, "call": "hold" if call.request.path == HOLD_PATH else "release", "body": call.request.body})
+            batch.append({"n": call.number, "call": CALL_NAMES[call.request.path], "body": call.request.body})
         try:
             text = _to_json(batch).encode()
             if len(text) <= BATCH_BYTES_MAX:

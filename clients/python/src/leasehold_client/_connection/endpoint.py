@@ -10,7 +10,7 @@ from .._common.timeouts import loop_time, with_timeout
 from .._selection.constants import READ_TIMEOUT_MS, RECONNECT_INTERVAL_MS, UPGRADE_RETRY_MS
 from .._selection.pool import Pool
 from .._selection.responses import FAILED, FINAL, ErrorResponse
-from .call import Call
+from .call import LOSS_PATH, Call
 from .channel import Channel, TokenReplaced, is_result
 from .dialer import Dialer
 from .failure import TIMED_OUT, ProtocolError, Unresponsive
@@ -46,6 +46,7 @@ class Endpoint:
             _start_task(call, self._resolve_and_reroute(call))
 
     def post(self, call: Call) -> None:
+        call.channel = None
         _start_task(call, self._post(call))
 
     async def read(self, path: str, body: Mapping[str, Any], checks_liveness: bool) -> Response:
@@ -126,10 +127,11 @@ class Endpoint:
         if self._channel is channel:
             self._channel = None
 
-    def on_role(self, channel: Channel, is_leader: bool, now: float) -> None:
+    def on_role(self, channel: Channel, is_leader: bool, has_release: bool, now: float) -> None:
+        """Only a client that releases locks gains from the leader, so others stay at a follower."""
         addresses = self._pool.addresses
         previous = addresses[0]
-        if self._pool.on_role(self, is_leader, now):
+        if (is_leader or has_release) and self._pool.on_role(self, is_leader, now):
             for other in addresses[1:]:
                 other._request_role()
         elif addresses[0] is not previous:
@@ -155,7 +157,7 @@ class Endpoint:
             self.record_failure(channel.started_at)
         for call in calls:
             # A long poll implies that the node has responded on an earlier connection.
-            if is_failure and not (channel.is_open and call.request.wait):
+            if is_failure and not (channel.is_open and call.request.is_long_poll):
                 call.sender.on_failure(call, error)
             else:
                 call.sender.on_interruption(call)
@@ -191,7 +193,7 @@ class Endpoint:
         Its hold retries a long poll instead, so that the limit on those applies, and a call for another node, which needs a new timeout.
         """
         first = self._pool.addresses[0]
-        if call.request.wait or first.url != self.url:
+        if call.request.is_long_poll or first.url != self.url:
             call.abort = None
             asyncio.get_running_loop().call_soon(call.sender.on_interruption, call)
         else:
@@ -212,14 +214,18 @@ class Endpoint:
         except (TypeError, ValueError, RecursionError) as error:
             return call.sender.on_failure(call, error)
         try:
-            status, body, retry_after = await self._http.post(request.path, text, is_long_poll=request.wait > 0)
+            status, body, retry_after = await self._http.post(request.path, text, is_long_poll=request.is_long_poll)
         except Exception as error:
+            if request.path == LOSS_PATH:  # A proxy may have ended it.
+                return call.sender.on_interruption(call)
             # The upgrade may have failed only because the node was down.
             self._next_upgrade_at = min(self._next_upgrade_at, loop_time() + RECONNECT_INTERVAL_MS)
             self.record_failure(request.sent_at)
             return call.sender.on_failure(call, error)
-        if is_result(status, body) or self.record_error(ErrorResponse(status, body, retry_after), request.kind, request.sent_at) == FINAL:
-            self.record_success(loop_time())
+        if request.path != LOSS_PATH:  # Its response does not show whether the node can serve locks.
+            kind, sent_at = request.kind, request.sent_at
+            if is_result(status, body) or self.record_error(ErrorResponse(status, body, retry_after), kind, sent_at) == FINAL:
+                self.record_success(loop_time())
         call.sender.on_response(call, status, body)
 
 

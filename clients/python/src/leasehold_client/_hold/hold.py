@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from .._common.latch import Latch
 from .._common.log import log
 from .._common.timers import Bucket
-from .._connection.call import Call, Destination
+from .._connection.call import LOSS_PATH, Call, Destination
 from .._connection.failure import describe_error
 from .._selection.constants import PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from ..errors import LeaseholdError, LockLost
@@ -310,7 +310,12 @@ class Hold:
 
     def on_response(self, call: Call, status: int, body: object) -> None:
         if self._remove_call(call):
-            now, self._responder = self._apply_user_flags(), call.destination
+            now, poll = self._apply_user_flags(), self._machine.loss_poll
+            if call.request.path != LOSS_PATH:
+                self._responder = call.destination
+                # Only the responses to renewals show that the poll's connection is alive.
+                if poll.request and not call.shares_connection(self._calls[poll.request.number]):
+                    poll.end()
             self._machine.on_response(call.request.number, status, body, now)
             self._advance(now)
 
@@ -325,7 +330,7 @@ class Hold:
             self.step()
 
     def on_loss(self, response: Mapping[str, object]) -> None:
-        """Applies a loss without waiting for the next renewal, which makes tests with the fake deterministic."""
+        """Applies a loss without waiting for a loss poll, which makes tests with the fake deterministic."""
         self._machine.lose(response, self._engine.now())
         self.step()
 
@@ -379,7 +384,7 @@ class Hold:
             if not machine.may_start and machine.state == WAITING:
                 wake_at = self._try_start(now)
             self._send_requests(now)
-        if self._calls.keys() != machine.in_flight.keys():
+        if self._calls:
             self._cancel_calls()
         if self._is_starting and (machine.has_response or machine.state != WAITING):
             self._is_starting = False
@@ -432,14 +437,14 @@ class Hold:
             if overdue_call and overdue_call.abort:
                 overdue_call.destination.on_overdue(overdue_call)
                 self._read_pool()
-        elif machine.is_node_responsive and machine.state in (WAITING, HELD):
+        elif machine.is_node_responsive and machine.state == WAITING:
             endpoint = self._pool.addresses[0]
             machine.is_node_responsive = endpoint is self._responder
             machine.may_long_poll = self._may_long_poll(endpoint.is_plain)
-        # The state machine has one current request at a time, so a single call is enough.
-        request = machine.next_request(now)
-        if request:
-            if request.wait and machine.state == HELD and self._pool.addresses[0].is_plain:
+        if machine.state == HELD and not machine.loss_poll.request:
+            machine.may_long_poll = self._may_long_poll(self._pool.addresses[0].is_plain)
+        while request := machine.next_request(now):
+            if request.path == LOSS_PATH and self._pool.addresses[0].is_plain:
                 self._uses_long_polls = True
                 self.cluster.long_polls.try_acquire(self)
             call = self._calls[request.number] = Call(self, request)
@@ -448,14 +453,15 @@ class Hold:
     def _may_long_poll(self, is_plain: bool) -> bool:
         """Returns whether the next request may be a long poll. Only plain HTTP limits them.
 
-        A queued hold keeps its slot until the grant. A held lock gets a slot per request, and only if no other hold is waiting for one.
+        A queued hold keeps its slot until the grant. A held lock keeps one while its loss poll is open, which has no time limit.
+        Held locks may therefore use only half of the slots.
         """
         if is_plain and self._machine.state == WAITING:
             self._uses_long_polls = True
             return self.cluster.long_polls.try_acquire(self)
         if self._uses_long_polls:
             self._release_long_poll_slot()
-        return not is_plain or self.cluster.long_polls.has_capacity
+        return not is_plain or self.cluster.long_polls.is_half_free
 
     def _release_long_poll_slot(self) -> None:
         self._uses_long_polls = False
@@ -463,8 +469,8 @@ class Hold:
 
     def _cancel_calls(self) -> None:
         """Cancels the calls that the state machine no longer tracks."""
-        for number in self._calls.keys() - self._machine.in_flight.keys():
-            call = self._calls.pop(number)
+        for call in [call for call in self._calls.values() if not self._machine.expects_response(call.request)]:
+            del self._calls[call.request.number]
             if call.abort:
                 call.abort(call)
 

@@ -18,8 +18,8 @@ class Limiter:
         self._queue: OrderedDict[Waiter, None] = OrderedDict()
 
     @property
-    def has_capacity(self) -> bool:
-        return len(self._active) < self._limit() and not self._queue
+    def is_half_free(self) -> bool:
+        return len(self._active) < self._limit() / 2 and not self._queue
 
     def try_acquire(self, hold: Waiter) -> bool:
         """Returns whether the hold has a slot. If not, the hold is queued, and woken when it gets one."""

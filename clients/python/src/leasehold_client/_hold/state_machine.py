@@ -10,6 +10,7 @@ from .._connection.call import HOLD_PATH, RELEASE_PATH, Request
 from .._connection.failure import RANK_BAD_RESPONSE, RANK_NO_RESPONSE, TIMED_OUT, Failure, describe_response
 from .._selection.constants import PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from .._selection.responses import FINAL, NEW, ONGOING, RENEWAL, ErrorResponse
+from .loss_poll import LossPoll
 
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
 MAX_HOLD = "max_hold"
@@ -20,8 +21,10 @@ SUCCESS_STATUS, FAILED_STATUS, LOST_STATUS = 0, 1, 76
 LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX = 1 / 6, 10_000.0
 # The response timeout, which is added to the long poll: this fraction of the TTL, up to the maximum.
 TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX = 1 / 12, 2_500.0
-# The upper bound on the delay before a renewal. A lock that is released within the delay needs no renewal.
-RENEWAL_DELAY_MS_MAX = 1_000.0
+# A renewal is due after this fraction of the lease, up to the maximum. That leaves time for an outage of half the TTL, and a retry after it.
+RENEWAL_LEASE_FRACTION, RENEWAL_INTERVAL_MS_MAX = 1 / 4, 10_000.0
+# A waiter with this many requests ahead of it, after a whole long poll, is not about to be granted.
+QUIET_AHEAD_MIN = 2
 BACKOFF_MS_MIN = 50.0
 # The maximum number of unanswered requests whose responses are still accepted.
 IN_FLIGHT_MAX = 4
@@ -46,6 +49,8 @@ class StateMachine:
         self.grants: object = None
         """The `locks` field of the response that granted the hold."""
         self.local_deadline = -math.inf
+        self._lease_ends_at = -math.inf
+        """The local deadline without the maximum hold. Renewals follow this one, or they would get ever more frequent toward the end."""
         self._max_hold, self._max_hold_ends_at = max_hold, math.inf
         self.is_lapsing = False
         """Whether the hold has ended without a renewal, and the work may still be running. No request is sent until `release`."""
@@ -69,7 +74,8 @@ class StateMachine:
         self.may_long_poll = True
         """Whether requests may use long polling. Without a WebSocket, each long poll occupies a connection."""
         self.in_flight: dict[int, Request] = {}
-        """The requests whose responses are still accepted, by number."""
+        """The requests whose responses are still accepted, by number. The loss poll is not among them."""
+        self.loss_poll = LossPoll()
         self._fields, self._ttl, self._should_wait = fields, ttl, wait
         self._response_timeout = min(ttl * TIMEOUT_TTL_FRACTION, RESPONSE_TIMEOUT_MS_MAX)
         self._wait_deadline = math.inf if timeout is None else now + timeout
@@ -102,16 +108,24 @@ class StateMachine:
             self._record_failure(self.current, Failure(self.current.node, TIMED_OUT, RANK_NO_RESPONSE), now)
             self._retry(now)
         self.check_deadlines(now)
-        if self.is_done or self.current or now < self._next_send_at:
+        if self.is_done:
             return None
-        return self._new_request(now)
+        if not self.current and now >= self._next_send_at:
+            return self._new_request(now)
+        if now >= self._loss_poll_at:
+            self._request_count += 1
+            return self.loss_poll.open(self._request_count, self._fields.get("id"), self.tokens[0], now)
+        return None
+
+    def expects_response(self, request: Request) -> bool:
+        return self.in_flight.get(request.number) is request or self.loss_poll.request is request
 
     @property
     def wake_at(self) -> float:
         """When to call `next_request` again, unless a response arrives first."""
         earliest = self.current.overdue_at if self.current else self._next_send_at
         if self.state == HELD:
-            return min(earliest, self.local_deadline)
+            return min(earliest, self.local_deadline, self._loss_poll_at)
         if self.state == WAITING:
             return min(earliest, self._effective_wait_deadline, self._failing_since + UNREACHABLE_MS)
         return min(earliest, self.release_deadline)
@@ -120,6 +134,10 @@ class StateMachine:
     def expiry_reason(self) -> str:
         """The reason for a loss at the local deadline."""
         return MAX_HOLD if self.local_deadline >= self._max_hold_ends_at else "expired"
+
+    @property
+    def _loss_poll_at(self) -> float:
+        return self.loss_poll.due_at if self.may_long_poll else math.inf
 
     @property
     def _is_queued(self) -> bool:
@@ -152,10 +170,11 @@ class StateMachine:
             return max(self._retry_at, self.not_before if self._attempt_count else min(self.not_before, self._wait_deadline))
         if self._is_confirming:
             return self._last_completed.sent_at
+        if self.state == HELD:
+            lease = self._lease_ends_at - self._last_completed.sent_at
+            return self._last_completed.sent_at + math.floor(min(lease * RENEWAL_LEASE_FRACTION, RENEWAL_INTERVAL_MS_MAX))
         if not self.may_long_poll:
             return self._last_completed.sent_at + min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX)
-        if self.state == HELD:
-            return self._last_completed.sent_at + min(self._ttl * TIMEOUT_TTL_FRACTION, RENEWAL_DELAY_MS_MAX)
         # The delay prevents a busy loop if the node responds to long polls immediately.
         return self._last_completed.sent_at + (BACKOFF_MS_MIN if self._last_completed.wait else 0)
 
@@ -196,10 +215,12 @@ class StateMachine:
 
     def on_response(self, number: int, status: int, body: object, now: float) -> None:
         """Handles a response. `body` is the parsed JSON, or any non-dict value if there was none."""
+        response: Mapping[str, object] = body if isinstance(body, dict) else {}
         request = self.in_flight.get(number)
         if request is None:
+            if self.loss_poll.end_if_numbered(number) and status == 200 and response.get("state") == "lost":
+                self.lose(response, now)
             return
-        response: Mapping[str, object] = body if isinstance(body, dict) else {}
         if status == 200 and self._apply_response(request, response, now):
             return
         error = ErrorResponse(status, body)
@@ -210,6 +231,7 @@ class StateMachine:
 
     def on_failure(self, number: int, failure: Failure, now: float) -> None:
         """Handles a request that has failed and will get no usable response."""
+        self.loss_poll.end_if_numbered(number)
         request = self.in_flight.pop(number, None)
         if request is not None:
             self._record_failure(request, failure, now)
@@ -219,6 +241,7 @@ class StateMachine:
 
     def on_interruption(self, number: int, now: float) -> None:
         """Handles a dropped connection by retrying, without counting a failure."""
+        self.loss_poll.end_if_numbered(number)
         request = self.in_flight.pop(number, None)
         if request is not None and request is self.current:
             self.current, self._last_completed, self.is_node_responsive = None, None, False
@@ -248,7 +271,7 @@ class StateMachine:
             body = {**self._fields, "ttl_ms": round(ttl), "send": self._attempt_count}
             if self.tokens:
                 body["token"] = self.tokens[0]
-            if self._should_wait or self.tokens:
+            elif self._should_wait:
                 # Long polls go only to a responsive node, so that a hung node is detected quickly.
                 is_long_poll = self.is_node_responsive and self.may_long_poll and not self._is_state_stale and not self._is_confirming
                 wait = min(self._ttl * LONG_POLL_TTL_FRACTION, LONG_POLL_MS_MAX) if is_long_poll else 0.0
@@ -256,11 +279,16 @@ class StateMachine:
         elif self.exit_status is not None:
             body["exit_status"] = self.exit_status
         kind = RENEWAL if self.state == HELD else NEW if self.state == WAITING and not self.has_response else ONGOING
-        request = Request(self._request_count, kind, self._path, body, now, wait, now + wait + self._response_timeout, "")
+        is_quiet = wait > 0 and self._is_far_from_grant()
+        request = Request(self._request_count, kind, self._path, body, now, wait, now + wait + self._response_timeout, is_quiet, "")
         self.current = self.in_flight[request.number] = request
         if len(self.in_flight) > (IN_FLIGHT_MAX if self.may_long_poll else 1):
             del self.in_flight[min(self.in_flight)]
         return request
+
+    def _is_far_from_grant(self) -> bool:
+        ahead, last = self.response.get("ahead"), self._last_completed
+        return last is not None and last.wait > 0 and isinstance(ahead, int) and ahead >= QUIET_AHEAD_MIN
 
     def _apply_response(self, request: Request, response: Mapping[str, object], now: float) -> bool:
         """Applies a 200 response. Returns False if it is not a valid result."""
@@ -304,8 +332,12 @@ class StateMachine:
                 self._record_success(request)
                 return True
             self.grants, self._max_hold_ends_at = response["locks"], now + self._max_hold
+            self.loss_poll.on_grant(now)
+        else:
+            self.loss_poll.on_renewal(now)
         self.state, self.tokens = HELD, tokens
-        self.local_deadline = min(max(self.local_deadline, local_deadline), self._max_hold_ends_at)
+        self._lease_ends_at = max(self._lease_ends_at, local_deadline)
+        self.local_deadline = min(self._lease_ends_at, self._max_hold_ends_at)
         self._record_success(request)
         return True
 
@@ -330,10 +362,12 @@ class StateMachine:
     def _retry(self, now: float) -> None:
         """Schedules the request after a failed one. After as many failures as there are addresses, it backs off exponentially."""
         self.current, self._last_completed, self.is_node_responsive = None, None, False
+        self.loss_poll.end()  # Its node may be the one that has failed.
         self._failure_count += 1
         self._failing_since = min(self._failing_since, now)
         rounds, rest = divmod(self._failure_count, self.address_count)
-        self._retry_at = now if rest else now + min(BACKOFF_MS_MIN * 2.0 ** min(rounds - 1, 10), self._response_timeout)
+        longest = self._response_timeout / 2 if self.state == HELD else self._response_timeout
+        self._retry_at = now if rest else now + min(BACKOFF_MS_MIN * 2.0 ** min(rounds - 1, 10), longest)
 
     def _apply_final_error(self, reason: str, response: Mapping[str, object], now: float) -> None:
         """Ends the hold, or its release, after an error that every node would return."""
@@ -349,6 +383,7 @@ class StateMachine:
         if response is not None:
             self.response = response
         self.in_flight.clear()
+        self.loss_poll.end()
         self._path, self.current, self._last_completed, self._retry_at, self._failure_count = RELEASE_PATH, None, None, now, 0
         if not release or self._attempt_count == 0:
             self._finish(is_removed=True)

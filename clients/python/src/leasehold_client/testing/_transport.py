@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from .._common.async_wait import wait_until_set
 from .._common.latch import Latch
 from .._connection.addresses import parse_nodes
-from .._connection.call import RELEASE_PATH, Call
+from .._connection.call import LOSS_PATH, RELEASE_PATH, Call
 from .._connection.endpoint import Endpoint
 from .._connection.http_pool import Response
 from .._connection.token import AccessToken
@@ -74,6 +74,8 @@ class MemoryTransport(Transport):
 
     def send(self, call: Call) -> None:
         call.destination = self.pool.addresses[0]
+        if call.request.path == LOSS_PATH:
+            return  # `lose` notifies the holder directly, even before its loss poll is open.
         body: Json = call.request.body
         if request := self._requests.get(body["id"]):
             request.renewed_at = self.engine.now()
