@@ -33,8 +33,9 @@ import leasehold.client.internal.hold.Settings;
  * <p>A lock is renewed until the application releases it, or the process ends. Closing the client, or the JVM's
  * shutdown, only signals the work to stop.
  *
- * <p>All locks share one WebSocket, preferably to the leader. If a proxy rejects it, only 100 waiters get their lock
- * without a polling delay.
+ * <p>All locks share one WebSocket, which moves to the leader after a release. If a proxy rejects it, at most 100
+ * waiters get their lock without a polling delay, and at most 50 held locks detect a force-release before their next
+ * renewal.
  *
  * <p>Only a {@link #reentrantLock} is reentrant. With other locks, a thread that waits for itself logs a warning.
  */

@@ -19,6 +19,7 @@ public abstract class Call {
     }
 
     public static final String HOLD_PATH = "/v1/hold";
+    public static final String LOSS_PATH = "/v1/await-loss";
     public static final String RELEASE_PATH = "/v1/release";
 
     public final String path;
@@ -27,7 +28,9 @@ public abstract class Call {
     final long sentAt;
     /** How long the node may delay its response. */
     final long waitTime;
-    /** Whether this is a read or a watch, rather than a hold or a release. */
+    /** Whether no response is needed soon, so that the call starts no liveness checks. */
+    final boolean isQuiet;
+    /** Whether this is a read or a watch, rather than a call of a hold. */
     final boolean isRead;
 
     Address address;
@@ -42,13 +45,15 @@ public abstract class Call {
 
     private volatile boolean isDone;
 
-    protected Call(String path, Map<String, Object> body, RequestKind kind, long sentAt, long waitTime) {
+    protected Call(
+            String path, Map<String, Object> body, RequestKind kind, long sentAt, long waitTime, boolean isQuiet) {
         this.path = path;
         this.body = Json.write(body).getBytes(UTF_8);
         this.kind = kind;
         this.sentAt = sentAt;
         this.waitTime = waitTime;
-        isRead = !path.equals(HOLD_PATH) && !path.equals(RELEASE_PATH);
+        this.isQuiet = isQuiet;
+        isRead = !path.equals(HOLD_PATH) && !path.equals(LOSS_PATH) && !path.equals(RELEASE_PATH);
     }
 
     protected abstract void onResponse(Response response);
@@ -67,6 +72,17 @@ public abstract class Call {
         return isDone;
     }
 
+    /** Returns whether this is a loss poll, whose outcome does not show whether its node can serve locks. */
+    public final boolean isLossPoll() {
+        return path.equals(LOSS_PATH);
+    }
+
+    /** Returns whether both calls were sent on the same WebSocket, or as plain requests to the same address. */
+    public final boolean sharesConnection(Call other) {
+        boolean areBothPlain = !(carrier instanceof Connection || other.carrier instanceof Connection);
+        return address == other.address && (areBothPlain || carrier == other.carrier);
+    }
+
     public final boolean fitsWebSocket() {
         return !isRead && body.length <= Constants.BATCH_BYTES_MAX;
     }
@@ -77,7 +93,7 @@ public abstract class Call {
 
     public final void complete(Response response) {
         if (finish()) {
-            if (!isRead) {
+            if (!isRead && !isLossPoll()) {
                 address.host.cluster.onResponse(this, response);
             }
             onResponse(response.status() == 401 ? address.host.explainRejection(response) : response);
@@ -88,6 +104,15 @@ public abstract class Call {
         if (finish() && carrier != null) {
             carrier.cancel(this);
         }
+    }
+
+    final boolean isLongPoll() {
+        return waitTime > 0 || isLossPoll();
+    }
+
+    /** Returns the name of this call on a WebSocket. */
+    final String name() {
+        return path.substring(path.lastIndexOf('/') + 1);
     }
 
     final void fail(Failure failure) {

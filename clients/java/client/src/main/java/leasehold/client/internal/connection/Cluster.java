@@ -131,7 +131,7 @@ public final class Cluster {
      */
     void reroute(Call call) {
         call.carrier = null;
-        if (call.isRead || call.waitTime > 0 || call.address.host != pool.current().host) {
+        if (call.isRead || call.isLongPoll() || call.address.host != pool.current().host) {
             loop.run(call::interrupt);
         } else if (!call.isDone()) {
             send(call);
@@ -178,10 +178,13 @@ public final class Cluster {
         }
     }
 
-    /** Handles the {@code leader} field of a message. */
-    void onRole(Connection connection, boolean isLeader, long now) {
+    /**
+     * Handles the {@code leader} field of a message. Only a client that releases locks gains from the leader, so a
+     * follower's role counts only if the message answers a release.
+     */
+    void onRole(Connection connection, boolean isLeader, boolean hasRelease, long now) {
         var previous = pool.current();
-        boolean shouldSearch = pool.onRole(connection.address, isLeader, now);
+        boolean shouldSearch = (isLeader || hasRelease) && pool.onRole(connection.address, isLeader, now);
         if (connection.address != pool.current() && !connection.wasUsed()) {
             connection.retire();
         } else if (pool.current() != previous) {

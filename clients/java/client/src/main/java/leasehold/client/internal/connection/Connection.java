@@ -87,7 +87,10 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         call.carrier = this;
         call.number = ++lastRequestNumber;
         calls.put(call.number, call);
-        startChecks(call.sentAt);
+        wasUsed = true;
+        if (!call.isQuiet) {
+            startChecks(call.sentAt);
+        }
         if (isOpen()) {
             write(call);
         }
@@ -97,6 +100,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
     void guard(Call read) {
         read.guard = this;
         guardedReads.add(read);
+        wasUsed = true;
         startChecks(read.sentAt);
     }
 
@@ -156,6 +160,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
             detach();
         }
         long roundTrip = Clock.NEVER;
+        boolean hasRelease = false;
         for (var reply : message.replies()) {
             hasResponded = true;
             var call = calls.remove(reply.number());
@@ -166,6 +171,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
                 call.interrupt();
             } else if (call != null) {
                 roundTrip = Math.min(roundTrip, now - call.sentAt);
+                hasRelease |= call.path.equals(Call.RELEASE_PATH);
                 call.complete(reply.response());
             }
         }
@@ -174,7 +180,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
             checkIdle();
         }
         if (!isRetired()) {
-            cluster.onRole(this, message.isLeader(), now);
+            cluster.onRole(this, message.isLeader(), hasRelease, now);
         }
     }
 
@@ -195,7 +201,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
             close();
             for (var call : drainCalls()) {
                 // A long poll implies that the node responded on an earlier connection.
-                if (wasHealthy || wasOpen && call.waitTime > 0) {
+                if (wasHealthy || wasOpen && call.isLongPoll()) {
                     call.interrupt();
                 } else {
                     call.fail(Failure.of(address.host.url.toString(), error));
@@ -212,6 +218,10 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         return !calls.isEmpty() || !guardedReads.isEmpty();
     }
 
+    private boolean needsChecks() {
+        return !guardedReads.isEmpty() || calls.values().stream().anyMatch(call -> !call.isQuiet);
+    }
+
     private void finishHandshake(long now) {
         state = State.OPEN;
         idleSince = now;
@@ -220,14 +230,13 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
         fallbackTimer.cancel();
         abortTimer.cancel();
         calls.values().forEach(this::write);
-        if (isBusy()) {
+        if (needsChecks()) {
             startChecks(now);
         }
         cluster.onWebSocketOpen.run();
     }
 
     private void startChecks(long now) {
-        wasUsed = true;
         if (isOpen() && liveness.onBusy(now)) {
             livenessTimer.setAt(liveness.dueAt());
         }
@@ -235,7 +244,7 @@ final class Connection implements Call.Carrier, WebSocket.Listener {
 
     private void checkLiveness() {
         long now = loop.clock.now();
-        var action = liveness.check(now, isBusy());
+        var action = liveness.check(now, needsChecks());
         if (action == Liveness.Action.PING) {
             pingedAt = now;
             socket.ping();

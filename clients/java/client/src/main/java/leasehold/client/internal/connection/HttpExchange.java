@@ -33,7 +33,7 @@ final class HttpExchange implements Call.Carrier {
         var exchange = new HttpExchange(call);
         call.carrier = exchange;
         try {
-            var executor = call.waitTime > 0 || call.isRead ? exchange.loop.threads : call.address.shortRequests;
+            var executor = call.isLongPoll() || call.isRead ? exchange.loop.threads : call.address.shortRequests;
             executor.execute(exchange::run);
         } catch (OutOfMemoryError noThread) {
             exchange.loop.run(() -> call.fail(call.address.failure(Failure.NO_THREAD, Failure.Severity.NO_CONNECTION)));
@@ -60,7 +60,9 @@ final class HttpExchange implements Call.Carrier {
     }
 
     private void fail(Exception error) {
-        if (!call.isDone()) {
+        if (call.isLossPoll()) { // A proxy may have ended it.
+            call.interrupt();
+        } else if (!call.isDone()) {
             // Retry the upgrade soon: it may have failed for the same reason.
             address.nextUpgradeAt = Math.min(address.nextUpgradeAt, loop.clock.now() + Constants.RECONNECT_INTERVAL);
             host.cluster.fail(call, Failure.of(host.url.toString(), error));

@@ -202,7 +202,7 @@ public final class Query {
 
     private final class QueryCall extends Call {
         QueryCall(long now) {
-            super(Query.this.kind.path, Query.this.body, RequestKind.NEW, now, Query.this.waitTime);
+            super(Query.this.kind.path, Query.this.body, RequestKind.NEW, now, Query.this.waitTime, false);
             checksLiveness = waitTime > 0 || worstFailure.severity() == Failure.Severity.NO_RESPONSE;
         }
 

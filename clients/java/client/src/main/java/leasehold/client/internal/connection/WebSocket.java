@@ -220,10 +220,9 @@ final class WebSocket {
         while (batch.size() < Constants.BATCH_BYTES_MAX && !outbox.isEmpty()) {
             var call = outbox.remove();
             if (!call.isDone()) {
-                var name = call.path.equals(Call.HOLD_PATH) ? "hold" : "release";
                 batch.write(batch.size() == 0 ? '[' : ',');
                 batch.writeBytes(
-                        ("{\"n\":" + call.number + ",\"call\":\"" + name + "\",\"body\":").getBytes(ISO_8859_1));
+                        ("{\"n\":" + call.number + ",\"call\":\"" + call.name() + "\",\"body\":").getBytes(ISO_8859_1));
                 batch.writeBytes(call.body);
                 batch.write('}');
             }

@@ -33,6 +33,8 @@ public final class Hold {
     public static final String MIN_HOLD = "min_hold_ms";
 
     private static final int IN_FLIGHT_MAX = 4;
+    /** A waiter with this many requests ahead of it, after a whole long poll, is not about to be granted. */
+    private static final int QUIET_AHEAD_MIN = 2;
 
     // The caller updates these inputs before it calls nextRequest.
     int addressCount = 1;
@@ -49,6 +51,8 @@ public final class Hold {
     /** The exit status that a release reports after a loss. */
     int exitStatusAfterLoss = ExitStatus.NONE;
 
+    final LossPoll lossPoll = new LossPoll();
+
     private final HoldSpec spec;
     private final Retries retries = new Retries();
 
@@ -60,11 +64,14 @@ public final class Hold {
     private Fields grant = Fields.EMPTY;
     private List<String> tokens = List.of();
     private Deadline deadline = Deadline.NOT_GRANTED;
+    /** The deadline without the maximum hold. Renewals follow this one, or they would get ever more frequent. */
+    private long leaseEndsAt = Deadline.NOT_GRANTED.at();
+
     private Deadline maxHold = Deadline.NONE;
     /** Whether the renewals were stopped, and the work may still be running. No request is sent until the release. */
     private boolean isLapsing;
 
-    /** The requests whose responses are still accepted, by request number. */
+    /** The requests whose responses are still accepted, by request number. The loss poll is not among them. */
     private final TreeMap<Integer, HoldRequest> inFlight = new TreeMap<>();
     /** The newest request, or null once it has completed or is overdue. */
     private HoldRequest current;
@@ -169,7 +176,7 @@ public final class Hold {
 
     /** Returns whether a response to this request would still be accepted. */
     boolean isInFlight(HoldRequest request) {
-        return inFlight.get(request.number()) == request;
+        return inFlight.get(request.number()) == request || lossPoll.request() == request;
     }
 
     /** Returns the next request to send, or null if none is due. Call repeatedly until it returns null. */
@@ -178,14 +185,19 @@ public final class Hold {
             retry(now);
         }
         checkDeadlines(now);
-        return isFinished || current != null || now < dueAt() ? null : send(now);
+        if (!isFinished && current == null && now >= dueAt()) {
+            return send(now);
+        }
+        return now < lossPollAt()
+                ? null
+                : lossPoll.open(++requestCount, spec.fields().get("id"), tokens.get(0), now);
     }
 
     /** Returns when {@link #nextRequest} must be called again if no response arrives first. */
     long wakeAt() {
         long earliest = current != null ? current.overdueAt() : dueAt();
         return switch (state) {
-            case HELD -> Math.min(earliest, deadline.at());
+            case HELD -> Math.min(Math.min(earliest, deadline.at()), lossPollAt());
             case WAITING -> Math.min(earliest, giveUpAt());
             default -> Math.min(earliest, abandonReleaseAt());
         };
@@ -226,6 +238,11 @@ public final class Hold {
     /** Handles a response. Returns an error message if the response is unusable, otherwise an empty string. */
     String onResponse(HoldRequest request, Response response, long now) {
         checkDeadlines(now);
+        if (lossPoll.endIfSame(request)
+                && response.status() == 200
+                && response.body().string("state").equals("lost")) {
+            lose(response.body(), now);
+        }
         if (!isInFlight(request)) {
             return "";
         }
@@ -248,6 +265,7 @@ public final class Hold {
 
     /** Handles a failed request. {@code isSilence} means that its connection failed the liveness check. */
     void onFailure(HoldRequest request, boolean isSilence, long now) {
+        lossPoll.endIfSame(request);
         if (inFlight.remove(request.number(), request)) {
             retries.wasSilent |= isSilence;
             if (request == current) {
@@ -258,6 +276,7 @@ public final class Hold {
 
     /** Handles a dropped connection by retrying, without counting a failure. */
     void onInterrupted(HoldRequest request, long now) {
+        lossPoll.endIfSame(request);
         if (inFlight.remove(request.number(), request) && request == current) {
             // The delay avoids a busy loop if a proxy drops every long poll immediately.
             resendAt(request.waitTime() > 0 ? Math.max(now, request.sentAt() + Retries.DELAY_MIN) : now);
@@ -349,13 +368,21 @@ public final class Hold {
         if (isConfirming) {
             return lastCompleted.sentAt();
         }
+        if (state == State.HELD) {
+            return lastCompleted.sentAt() + HoldSpec.renewalInterval(leaseEndsAt - lastCompleted.sentAt());
+        }
         if (!mayLongPoll) {
             return lastCompleted.sentAt() + spec.pollInterval();
         }
-        if (state == State.HELD) {
-            return lastCompleted.sentAt() + spec.renewalDelay();
-        }
         return lastCompleted.sentAt() + (lastCompleted.waitTime() > 0 ? Retries.DELAY_MIN : 0);
+    }
+
+    private long lossPollAt() {
+        return mayLongPoll ? lossPoll.dueAt() : Clock.NEVER;
+    }
+
+    private boolean isFarFromGrant() {
+        return lastCompleted != null && lastCompleted.waitTime() > 0 && lastResponse.number("ahead") >= QUIET_AHEAD_MIN;
     }
 
     private HoldRequest send(long now) {
@@ -378,9 +405,8 @@ public final class Hold {
             body.put("send", ++holdRequestCount);
             if (wasGranted()) {
                 body.put("token", tokens.get(0));
-            }
-            if (spec.shouldWait() || wasGranted()) {
-                boolean isLongPoll = isResponsive && mayLongPoll && !isStateStale && !isConfirming && !hasEnded();
+            } else if (spec.shouldWait()) {
+                boolean isLongPoll = isResponsive && mayLongPoll && !isStateStale && !isConfirming;
                 wait = isLongPoll ? spec.pollInterval() : 0;
                 body.put("wait_ms", NANOSECONDS.toMillis(wait));
             }
@@ -389,8 +415,9 @@ public final class Hold {
             }
         }
         var path = isRelease ? Call.RELEASE_PATH : Call.HOLD_PATH;
-        current = new HoldRequest(
-                requestCount, path, requestKind(), body, now, wait, now + wait + spec.responseTimeout());
+        long overdueAt = now + wait + spec.responseTimeout();
+        boolean isQuiet = wait > 0 && isFarFromGrant();
+        current = new HoldRequest(requestCount, path, requestKind(), body, now, wait, overdueAt, isQuiet);
         inFlight.put(requestCount, current);
         while (inFlight.size() > (mayLongPoll ? IN_FLIGHT_MAX : 1)) {
             inFlight.pollFirstEntry();
@@ -443,12 +470,16 @@ public final class Hold {
         } else {
             if (state == State.WAITING) {
                 maxHold = Deadline.after(spec.maxHold(), now, HoldStatus.MAX_HOLD);
+                lossPoll.onGrant(now);
+            } else {
+                lossPoll.onRenewal(now);
             }
             state = State.HELD;
             isConfirming = false;
             tokens = granted;
             grant = response;
-            deadline = new Deadline(Math.max(deadline.at(), leaseEnd), HoldStatus.EXPIRED).limitedBy(maxHold);
+            leaseEndsAt = Math.max(leaseEndsAt, leaseEnd);
+            deadline = new Deadline(leaseEndsAt, HoldStatus.EXPIRED).limitedBy(maxHold);
             recordSuccess(request);
         }
         return true;
@@ -513,7 +544,9 @@ public final class Hold {
     }
 
     private void retry(long now) {
-        resendAt(retries.add(addressCount, spec.responseTimeout(), now));
+        lossPoll.end(); // Its node may be the one that has failed.
+        long delayMax = state == State.HELD ? spec.responseTimeout() / 2 : spec.responseTimeout();
+        resendAt(retries.add(addressCount, delayMax, now));
     }
 
     private void resendAt(long time) {
@@ -532,6 +565,7 @@ public final class Hold {
         reason = newReason;
         lastResponse = response;
         inFlight.clear();
+        lossPoll.end();
         retries.reset();
         resendAt(now);
         if (!needsRelease || holdRequestCount == 0) {

@@ -147,7 +147,7 @@ final class HoldDriver {
         if (engine.cluster.current() != responder) {
             hold.onAddressChanged();
         }
-        hold.mayLongPoll = mayLongPoll();
+        hold.mayLongPoll = hold.state() == State.HELD ? mayPollForLoss() : mayLongPoll();
         for (var next = hold.nextRequest(now); next != null; next = hold.nextRequest(now)) {
             send(next);
         }
@@ -190,26 +190,33 @@ final class HoldDriver {
         }
     }
 
-    /**
-     * Returns whether the next request may be a long poll. Only long polls over plain HTTP need a permit. Held locks
-     * get at most half of the permits, because their long polls only serve to detect a loss sooner.
-     */
+    /** Returns whether a waiter's next request may be a long poll. Only long polls over plain HTTP need a permit. */
     private boolean mayLongPoll() {
-        var state = hold.state();
         if (!hold.isResponsive()) {
             return true; // The next request will not be a long poll anyway.
         }
         boolean isMultiplexed = !engine.cluster.current().isPlain() && !isOversized;
-        if (isMultiplexed && !hold.hasRequestsInFlight() || state != longPollState) {
+        if (isMultiplexed && !hold.hasRequestsInFlight()) {
             releaseLongPollPermit();
         }
         if (isMultiplexed) {
             return true;
         }
-        longPollState = state;
-        return state == State.WAITING
-                ? engine.longPollPermits.acquire(this)
-                : engine.longPollPermits.tryAcquire(this, Constants.LONG_POLLS_MAX / 2);
+        longPollState = State.WAITING;
+        return engine.longPollPermits.acquire(this);
+    }
+
+    /** Held locks get at most half of the permits: a loss poll has no time limit, and only detects a loss sooner. */
+    private boolean mayPollForLoss() {
+        if (hold.lossPoll.request() != null) {
+            return true;
+        }
+        releaseLongPollPermit();
+        if (!engine.cluster.current().isPlain()) {
+            return true;
+        }
+        longPollState = State.HELD;
+        return engine.longPollPermits.tryAcquire(this, Constants.LONG_POLLS_MAX / 2);
     }
 
     private void releaseLongPollPermit() {
@@ -220,7 +227,7 @@ final class HoldDriver {
     }
 
     private void releasePermits() {
-        if (hold.state() != longPollState) {
+        if (hold.state() != longPollState || longPollState == State.HELD && hold.lossPoll.request() == null) {
             releaseLongPollPermit();
         }
         if (isStarting && (hold.state() != State.WAITING || hold.isQueued())) {
@@ -279,13 +286,25 @@ final class HoldDriver {
         private final HoldRequest request;
 
         HoldCall(HoldRequest request) {
-            super(request.path(), request.body(), request.kind(), request.sentAt(), request.waitTime());
+            super(
+                    request.path(),
+                    request.body(),
+                    request.kind(),
+                    request.sentAt(),
+                    request.waitTime(),
+                    request.isQuiet());
             this.request = request;
         }
 
         @Override
         protected void onResponse(Response response) {
-            responder = address();
+            if (!isLossPoll()) {
+                responder = address();
+                // Only the responses to renewals show that the poll's connection is alive.
+                if (calls.stream().anyMatch(other -> other.isLossPoll() && !other.sharesConnection(this))) {
+                    hold.lossPoll.end();
+                }
+            }
             var error = hold.onResponse(request, response, end());
             if (!error.isEmpty()) {
                 recordFailure(request, address().badResponse(response, error));

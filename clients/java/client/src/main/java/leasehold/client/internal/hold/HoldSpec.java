@@ -1,6 +1,7 @@
 package leasehold.client.internal.hold;
 
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.concurrent.TimeUnit.NANOSECONDS;
 import static java.util.concurrent.TimeUnit.SECONDS;
 
 import java.util.Map;
@@ -16,7 +17,7 @@ import java.util.Map;
 record HoldSpec(Map<String, Object> fields, long ttl, boolean shouldWait, long deadline, long maxHold) {
     private static final long POLL_INTERVAL_MAX = SECONDS.toNanos(10);
     private static final long RESPONSE_TIMEOUT_MAX = MILLISECONDS.toNanos(2_500);
-    private static final long RENEWAL_DELAY_MAX = SECONDS.toNanos(1);
+    private static final long RENEWAL_INTERVAL_MAX = SECONDS.toNanos(10);
     private static final long QUEUED_TTL_MAX = SECONDS.toNanos(30);
 
     /** Returns the TTL of a queued hold. If this process never receives the grant, the locks are blocked that long. */
@@ -32,8 +33,8 @@ record HoldSpec(Map<String, Object> fields, long ttl, boolean shouldWait, long d
         return Math.min(ttl / 12, RESPONSE_TIMEOUT_MAX);
     }
 
-    /** Returns the minimum time between renewals, which lets a briefly held lock avoid them altogether. */
-    long renewalDelay() {
-        return Math.min(ttl / 12, RENEWAL_DELAY_MAX);
+    /** Returns how much of a lease passes before its renewal. The rest outlasts an outage of half the TTL. */
+    static long renewalInterval(long lease) {
+        return MILLISECONDS.toNanos(NANOSECONDS.toMillis(Math.min(lease / 4, RENEWAL_INTERVAL_MAX)));
     }
 }

@@ -51,6 +51,7 @@ public final class MemoryTransport implements InMemoryCluster {
         table.advance();
         switch (call.path) {
             case Call.HOLD_PATH -> hold(call, request);
+            case Call.LOSS_PATH -> {} // notifyHolder makes a response unnecessary.
             case Call.RELEASE_PATH -> respond(call, 200, release(request));
             case "/v1/lock" -> respond(call, 200, table.describe(request.string("name")));
             case "/v1/locks" -> respond(call, 200, Map.of("locks", table.list(request.string("prefix"))));
@@ -86,8 +87,7 @@ public final class MemoryTransport implements InMemoryCluster {
             hold.endsAt = Math.max(
                     hold.endsAt, loop.clock.now() + request.millis("ttl_ms").toNanos());
         }
-        var known = request.token() == 0 ? MemoryHold.State.QUEUED : MemoryHold.State.HELD;
-        poll(call, request, () -> hold.state != known, () -> describe(hold));
+        poll(call, request, () -> hold.state != MemoryHold.State.QUEUED, () -> describe(hold));
     }
 
     /** Adds a new hold to the table, or responds with a rejection and returns null. */
@@ -153,7 +153,7 @@ public final class MemoryTransport implements InMemoryCluster {
                 .toList();
     }
 
-    /** Reports a loss at once. A new holder has no long poll yet, and tests should not have to wait for one. */
+    /** Reports a loss at once. A new holder has no loss poll yet, and tests should not have to wait for one. */
     private void notifyHolder(MemoryHold hold) {
         var token = Long.toString(hold.claims.get(0).token);
         clients.stream()

@@ -9,7 +9,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import java.util.List;
 import java.util.Map;
 import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.selection.Constants;
+import leasehold.client.internal.selection.Response;
 import org.junit.jupiter.api.Test;
 
 /** Tests rules that the shared vectors do not cover. */
@@ -23,6 +25,20 @@ class HoldTest {
         assertNull(hold.nextRequest(0));
         assertNull(hold.nextRequest(hold.wakeAt()));
         assertEquals("unreachable", hold.reason());
+    }
+
+    @Test
+    void renewalsKeepTheirIntervalUntilMaximumHold() {
+        var limited = new Hold(
+                new HoldSpec(Map.of("id", "1"), SECONDS.toNanos(20), true, Clock.NEVER, SECONDS.toNanos(12)), 0);
+        limited.mayLongPoll = false;
+        var grant = Map.of("state", "held", "ttl_ms", 20_000L, "locks", List.of(Map.of("token", "7")));
+        for (int second : List.of(0, 5, 10)) {
+            long now = SECONDS.toNanos(second);
+            assertEquals(now, limited.wakeAt());
+            limited.onResponse(limited.nextRequest(now), new Response(200, Fields.of(grant), ""), now);
+        }
+        assertEquals(SECONDS.toNanos(12), limited.wakeAt());
     }
 
     @Test

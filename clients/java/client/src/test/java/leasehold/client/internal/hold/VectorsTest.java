@@ -16,6 +16,7 @@ import java.util.stream.Stream;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.common.Json;
+import leasehold.client.internal.connection.Call;
 import leasehold.client.internal.selection.Response;
 import org.junit.jupiter.api.DynamicTest;
 import org.junit.jupiter.api.TestFactory;
@@ -62,7 +63,10 @@ class VectorsTest {
         private final List<HoldRequest> unmatched = new ArrayList<>();
 
         private final List<HoldRequest> matched = new ArrayList<>();
+        /** Without the loss polls. */
         private final List<HoldRequest> unanswered = new ArrayList<>();
+
+        private boolean listsLossPolls;
 
         void run(String stepName, Object arguments) {
             switch (stepName) {
@@ -96,7 +100,9 @@ class VectorsTest {
             }
             long now = clock.now();
             for (var next = hold.nextRequest(now); next != null; next = hold.nextRequest(now)) {
-                unmatched.add(next);
+                if (listsLossPolls || !next.path().equals(Call.LOSS_PATH)) {
+                    unmatched.add(next);
+                }
             }
         }
 
@@ -110,6 +116,7 @@ class VectorsTest {
                     timeout == null ? Clock.NEVER : now + MILLISECONDS.toNanos((long) timeout),
                     Clock.NEVER);
             hold = new Hold(spec, now);
+            listsLossPolls = Boolean.TRUE.equals(arguments.get("loss_polls"));
             hold.addressCount = Math.toIntExact((long) arguments.get("nodes"));
             hold.notBefore = now + new Fields(arguments).millis("delay_ms").toNanos();
         }
@@ -118,18 +125,24 @@ class VectorsTest {
             assertFalse(unmatched.isEmpty(), "expected a request");
             var request = unmatched.removeFirst();
             matched.add(request);
-            unanswered.add(request);
+            if (!request.path().equals(Call.LOSS_PATH)) {
+                unanswered.add(request);
+            }
             var body = new HashMap<String, Object>();
             var sentBody = asObject(Json.read(Json.write(request.body())));
             asObject(arguments.get("body")).keySet().forEach(field -> body.put(field, sentBody.get(field)));
-            assertEquals(arguments, Map.of("path", request.path(), "body", body));
+            var expected = new HashMap<>(arguments);
+            expected.putIfAbsent("quiet", false);
+            assertEquals(expected, Map.of("path", request.path(), "body", body, "quiet", request.isQuiet()));
         }
 
         private void respond(Map<String, Object> arguments) {
             var send = String.valueOf(arguments.get("send"));
-            var candidates = !arguments.containsKey("send")
+            var path = arguments.getOrDefault("to", Call.HOLD_PATH);
+            var candidates = !arguments.containsKey("send") && !arguments.containsKey("to")
                     ? unanswered
                     : matched.stream()
+                            .filter(request -> request.path().equals(path))
                             .filter(request ->
                                     send.equals(String.valueOf(request.body().get("send"))))
                             .toList();
