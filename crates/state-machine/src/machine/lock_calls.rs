@@ -12,6 +12,8 @@
 //! Cleanup also never ends anything itself. It only moves a deadline closer, and the next request of any call moves it
 //! back. A cleanup that is late or mistaken thus costs a live caller one more command, and nothing else.
 
+use std::collections::BTreeSet;
+
 use super::state::StateMachine;
 use crate::containers::slab::SlotId;
 use crate::tables::rows::RenewalState;
@@ -90,6 +92,14 @@ impl StateMachine {
 
     fn lease_slot_of_request(&self, id: RequestId) -> Option<SlotId> {
         self.live_grants(id).next().map(|(_, grant)| grant.slots.lease)
+    }
+
+    /// Returns the nodes that serve the `Lock` calls of queued holds. Not used by `apply`.
+    #[must_use]
+    pub fn serving_nodes(&self) -> BTreeSet<u64> {
+        let mut nodes = BTreeSet::new();
+        nodes.extend(self.tables.waiters().iter_unordered().filter_map(|(_, waiter)| waiter.serving_node));
+        nodes
     }
 
     /// Returns the queued holds whose latest request came from a `Lock` call on `node`, and that are not

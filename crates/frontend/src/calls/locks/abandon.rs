@@ -38,21 +38,22 @@ impl AbandonQueue {
     }
 
     /// Abandons the waits of this node's earlier process, which the leader may have missed if the restart was quick.
-    /// From then on, abandons those of removed members and, while this node leads, of silent ones. The node must have
-    /// caught up with the log.
+    /// From then on, while this node leads, abandons the waits of every node that is not a responsive member. That must
+    /// be repeated even for a removed node, whose calls extend their waits until it exits. The node must have caught up
+    /// with the log.
     pub(super) async fn monitor_members(&self, node: &Node) {
         self.abandon_waits_of(node, node.id());
-        let mut members = node.other_members();
         // Not at the first poll, when a new leader may have no response from any member yet.
         let mut schedule = CleanupSchedule::new(1);
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
-            let earlier_members = std::mem::replace(&mut members, node.other_members());
-            earlier_members.difference(&members).for_each(|removed| self.abandon_waits_of(node, *removed));
             let is_leader = *node.watch_leader().borrow() == Some(node.id());
-            for member in schedule.record_poll(if is_leader { node.silent_members() } else { BTreeSet::new() }) {
-                self.abandon_waits_of(node, member);
+            let mut absent = if is_leader { node.state().serving_nodes() } else { BTreeSet::new() };
+            if !absent.is_empty() {
+                let responsive = &node.other_members() - &node.silent_members();
+                absent.retain(|serving| *serving != node.id() && !responsive.contains(serving));
             }
+            schedule.record_poll(absent).into_iter().for_each(|serving| self.abandon_waits_of(node, serving));
         }
     }
 
