@@ -18,7 +18,6 @@ faults() {
     cluster clock "$all_nodes" -2h
     cluster restart leader
 
-    # The check finds a lease that ends early, but not one that ends late.
     step "His lease expires all the same"
     leasehold acquire invoices --owner carol --wait 60s || failed "bob's lease did not expire"
 }

@@ -50,9 +50,12 @@ fn check_revisions(facts: &Facts<'_>, reads: &[&Record], report: &mut Report) {
         let lock = &*read.lock;
         by_lock_and_revision.push(((lock, *revision), holders, *read));
         for ObservedHolder { token, .. } in holders {
-            let (first, last) = seen_revisions.entry((lock, *token)).or_insert((*revision, *revision));
+            let (first, last, last_read) =
+                seen_revisions.entry((lock, *token)).or_insert((*revision, *revision, *read));
             *first = (*first).min(*revision);
-            *last = (*last).max(*revision);
+            if *revision > *last {
+                (*last, *last_read) = (*revision, *read);
+            }
             let Some(grant) = facts.log.grants.get(token) else { continue };
             report.check(C12, grant.index <= *revision, || {
                 let index = grant.index;
@@ -64,7 +67,7 @@ fn check_revisions(facts: &Facts<'_>, reads: &[&Record], report: &mut Report) {
         }
     }
     by_lock_and_revision.sort_by_key(|(key, ..)| *key);
-    for ((lock, token), (first, last)) in seen_revisions {
+    for ((lock, token), (first, last, last_read)) in seen_revisions {
         let start = by_lock_and_revision.partition_point(|(key, ..)| *key < (lock, first));
         let between = by_lock_and_revision[start..].iter().take_while(|(key, ..)| *key <= (lock, last));
         for ((_, revision), holders, read) in between {
@@ -73,7 +76,7 @@ fn check_revisions(facts: &Facts<'_>, reads: &[&Record], report: &mut Report) {
                     "{lock}: a read at revision {revision} lacks token {token}, which reads returned at revisions \
                      {first} and {last}"
                 );
-                (message, [facts.outline_of_grant(token), vec![read]].concat())
+                (message, [facts.outline_of_grant(token), vec![read, last_read]].concat())
             });
         }
     }

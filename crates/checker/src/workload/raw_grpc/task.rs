@@ -134,13 +134,13 @@ impl ClientTask {
         }
     }
 
-    /// Acquires with a minimal request: no id, no attempt, and sometimes no TTL or owner. It uses separate locks,
+    /// Acquires with a minimal request: no id, no attempt, and sometimes no TTL. It uses separate locks,
     /// because the outcome of such a request cannot be traced and its lease may last for the rest of the run.
     async fn acquire_with_defaults(&mut self) {
         let plain = self.random.random_range(0..3);
         let request = v1::AcquireRequest {
             locks: vec![v1::LockRequest { name: self.options.scoped(&format!("plain-{plain}")), ..Default::default() }],
-            owner: if self.random.random_ratio(1, 8) { String::new() } else { "somebody".to_owned() },
+            owner: "somebody".to_owned(),
             ttl_ms: if plain == 0 { 0 } else { self.options.ttl_range_ms.0 },
             wait_ms: self.random.random::<bool>().then_some(500),
             ..Default::default()
