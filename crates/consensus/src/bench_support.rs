@@ -12,12 +12,12 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::leader::forward::{self, PendingReplies};
 use crate::leader::proposer::batch::{COMMANDS_PER_ENTRY_MAX, PendingProposals};
-use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
+use crate::leader::queue::{Proposal, ProposalQueue, ProposalResult, ProposerHandle, Reply};
 
 /// The leader's side: the proposer's queue, and the responses to one follower.
 pub struct LeaderHarness {
     proposer: ProposerHandle,
-    proposals: mpsc::Receiver<Proposal>,
+    proposals: ProposalQueue,
     pending: PendingProposals,
     last_entry_replies: Vec<Reply>,
     receivers: Vec<oneshot::Receiver<ProposalResult>>,

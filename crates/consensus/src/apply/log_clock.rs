@@ -11,12 +11,20 @@ use super::leader_clock::LeaderClock;
 use super::unlogged_time::UnloggedTime;
 use crate::types::clock::Clock;
 
+/// Log time has stalled if it falls this far behind real time between two entries. A follower learns of a commit late
+/// by less than this.
+const STALL_MIN_MS: u64 = 500;
+
 pub(crate) struct LogClock {
     clock: Clock,
     /// Private, so that every reading is capped by the applied log time.
     leader_clock: Mutex<LeaderClock>,
     /// The applied log time, readable without locking the state.
     applied: AtomicU64,
+    /// The real time in ms at which `applied` was stored.
+    applied_at_ms: AtomicU64,
+    /// See [`Self::steady_since`].
+    steady_since: AtomicU64,
     /// The earliest pending deadline after the last applied entry, or `u64::MAX` if there is none.
     earliest_deadline: AtomicU64,
     /// The time that has passed since the last applied entry. It is added to the applied log time when this node
@@ -30,15 +38,31 @@ pub(crate) struct LogClock {
 
 impl LogClock {
     pub(super) fn new(clock: Clock, drift_max_ppm: u32) -> Self {
-        let (applied, unlogged_time, proposer_notify, leader_term) = Default::default();
+        let (applied, applied_at_ms, steady_since, unlogged_time, proposer_notify, leader_term) = Default::default();
         let leader_clock = Mutex::new(LeaderClock::new(drift_max_ppm));
         let earliest_deadline = AtomicU64::new(u64::MAX);
-        Self { clock, leader_clock, applied, earliest_deadline, unlogged_time, proposer_notify, leader_term }
+        Self {
+            clock,
+            leader_clock,
+            applied,
+            applied_at_ms,
+            steady_since,
+            earliest_deadline,
+            unlogged_time,
+            proposer_notify,
+            leader_term,
+        }
     }
 
     /// Must be called after the state has changed.
     pub(super) fn publish(&self, state: &StateMachine) {
-        self.unlogged_time.reset(self.clock.monotonic());
+        let real_time = self.clock.monotonic();
+        self.unlogged_time.reset(real_time);
+        let real_ms = real_time.as_millis() as u64;
+        let passed_ms = real_ms.saturating_sub(self.applied_at_ms.swap(real_ms, Ordering::Relaxed));
+        if passed_ms >= self.applied().ms_until(state.now()) + STALL_MIN_MS {
+            self.steady_since.store(state.now().0, Ordering::Relaxed);
+        }
         let earliest = state.earliest_deadline().map_or(u64::MAX, |deadline| deadline.0);
         self.applied.store(state.now().0, Ordering::Release);
         self.earliest_deadline.store(earliest, Ordering::Release);
@@ -46,6 +70,11 @@ impl LogClock {
 
     pub(crate) fn applied(&self) -> LogTime {
         LogTime(self.applied.load(Ordering::Acquire))
+    }
+
+    /// Returns the log time since which this node has seen no outage.
+    pub(crate) fn steady_since(&self) -> LogTime {
+        LogTime(self.steady_since.load(Ordering::Relaxed))
     }
 
     pub(crate) fn earliest_deadline(&self) -> Option<LogTime> {

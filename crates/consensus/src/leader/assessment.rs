@@ -22,7 +22,7 @@ pub(crate) enum Problem {
     /// It cannot write a new file, although its disk has room. Its log works until it needs one.
     UnwritableDisk,
     NoDescriptors,
-    /// It has file descriptors only for its log and its peers, so the clients of another node could not move to it.
+    /// It has no room for more client connections, so the clients of another node could not move to it.
     RejectsClients,
     Starved,
     Detached,

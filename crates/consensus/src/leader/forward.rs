@@ -14,7 +14,9 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use crate::apply::commit_notices::UrgentCommitIndex;
-use crate::leader::queue::{COMMAND_BYTES_MAX, Proposal, ProposalResult, ProposerHandle, Reply};
+use crate::apply::published::PublishedState;
+use crate::leader::patience::{Patience, Stage, optional_sleep};
+use crate::leader::queue::{COMMAND_BYTES_MAX, Proposal, ProposalQueue, ProposalResult, ProposerHandle, Reply};
 use crate::transport::{ConnectionPurpose, Transport};
 use crate::types::runtime::spawn;
 use crate::types::{Member, RaftId};
@@ -27,6 +29,7 @@ const MESSAGES_IN_FLIGHT_MAX: usize = 16;
 /// is closed first and its pending replies are dropped, so late responses from the former leader are ignored.
 pub(crate) struct Forwarder {
     transport: Arc<Transport>,
+    published: Arc<PublishedState>,
     stream: Mutex<Option<LeaderStream>>,
     progress: Arc<ForwardProgress>,
 }
@@ -45,8 +48,8 @@ struct LeaderStream {
 }
 
 impl Forwarder {
-    pub(crate) fn new(transport: Arc<Transport>) -> Self {
-        Self { transport, stream: Mutex::new(None), progress: Arc::default() }
+    pub(crate) fn new(transport: Arc<Transport>, published: Arc<PublishedState>) -> Self {
+        Self { transport, published, stream: Mutex::new(None), progress: Arc::default() }
     }
 
     /// Returns a committed log index that covers all commands whose outcomes have arrived, or 0 if the leader does not
@@ -69,7 +72,7 @@ impl Forwarder {
         let stream = current.get_or_insert_with(|| {
             let (commands, receiver) = ProposerHandle::new();
             let (transport, progress) = (Arc::clone(&self.transport), Arc::clone(&self.progress));
-            spawn(run_stream(transport, leader, member.clone(), receiver, progress));
+            spawn(run_stream(transport, Arc::clone(&self.published), leader, member.clone(), receiver, progress));
             LeaderStream { leader, member: member.clone(), commands }
         });
         // A command that the queue rejects was never sent, so it had no effect. A closed queue means that the stream
@@ -84,9 +87,10 @@ pub(crate) type PendingReplies = BTreeMap<u64, Reply>;
 /// Runs a stream to one leader until the stream breaks or the sender of `commands` is dropped.
 async fn run_stream(
     transport: Arc<Transport>,
+    published: Arc<PublishedState>,
     leader: RaftId,
     member: Member,
-    mut commands: mpsc::Receiver<Proposal>,
+    mut commands: ProposalQueue,
     progress: Arc<ForwardProgress>,
 ) {
     let mut urgent_commit = progress.urgent_commit.subscribe();
@@ -99,29 +103,32 @@ async fn run_stream(
             tracing::debug!(leader = leader.number(), %status, "cannot open a forwarding stream to the leader");
             transport.handle_rpc_error(leader, &member, ConnectionPurpose::Forward);
             // No command has been sent yet, so all of them can be retried safely.
-            commands.close();
-            while let Ok(forwarded) = commands.try_recv() {
-                forwarded.reply.send(ProposalResult::NotLeader);
-            }
-            return;
+            return commands.reject_all();
         }
     };
     let mut pending = PendingReplies::new();
     let mut next_id = 0;
-    let mut buffer = Vec::new();
+    let (mut buffer, mut patience) = (Vec::new(), Patience::default());
     loop {
+        let delay = (!buffer.is_empty()).then(|| patience.remaining(&buffer, Stage::Follower, &published));
+        if delay.is_some_and(|delay| delay.is_zero()) {
+            patience = Patience::default();
+            for message in pack_commands(&mut buffer, &mut pending, &mut next_id) {
+                failpoint!("peer_forward::send::before", pass);
+                if sender.send(message).await.is_err() {
+                    return;
+                }
+            }
+            continue;
+        }
+        let room = COMMANDS_PER_MESSAGE_MAX - buffer.len();
         tokio::select! {
-            received = commands.recv_many(&mut buffer, COMMANDS_PER_MESSAGE_MAX) => {
+            received = commands.recv_many(&mut buffer, room) => {
                 if received == 0 {
                     return;
                 }
-                for message in pack_commands(&mut buffer, &mut pending, &mut next_id) {
-                    failpoint!("peer_forward::send::before", pass);
-                    if sender.send(message).await.is_err() {
-                        return;
-                    }
-                }
             }
+            () = optional_sleep(delay) => {}
             Ok(()) = urgent_commit.changed() => {
                 let awaited_index = *urgent_commit.borrow_and_update();
                 if sender.send(pb::ForwardRequest { commands: Vec::new(), awaited_index }).await.is_err() {

@@ -23,14 +23,14 @@ use leasehold_state_machine::{LeaderStamp, LogTime, codec};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use pacing::Pacer;
-use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use wall_clock::WallClockSetter;
 
 use crate::apply::published::PublishedState;
 use crate::leader::bootstrap_command::BootstrapCommand;
 use crate::leader::leadership::{Leadership, has_single_voter};
-use crate::leader::queue::{Proposal, ProposalResult, ProposerHandle, Reply};
+use crate::leader::patience::optional_sleep;
+use crate::leader::queue::{ProposalQueue, ProposalResult, ProposerHandle, Reply};
 use crate::raft::membership;
 use crate::storage::identity::IdentityFile;
 use crate::types::runtime::spawn;
@@ -64,7 +64,7 @@ pub(crate) struct Proposer {
     leadership: Arc<Leadership>,
     identity: Arc<IdentityFile>,
     bootstrap_command: BootstrapCommand,
-    proposals: mpsc::Receiver<Proposal>,
+    proposals: ProposalQueue,
     /// Commands that were dequeued but are not in an entry yet.
     pending: PendingProposals,
     pacing: Pacer,
@@ -170,11 +170,8 @@ impl Proposer {
     /// Batching their commands matters, because an entry costs as much as dozens of commands.
     async fn collect_ready_proposals(&mut self) {
         tokio::task::yield_now().await;
-        while self.pending.remaining_capacity() > 0
-            && let Ok(proposal) = self.proposals.try_recv()
-        {
-            self.pending.ready.push(proposal);
-        }
+        let capacity = self.pending.remaining_capacity();
+        self.proposals.take_ready(&mut self.pending.ready, capacity);
     }
 
     /// Returns this node's leader id if it is the leader. The leader clock may not have started yet.
@@ -214,16 +211,12 @@ impl Proposer {
     }
 
     fn pacing_delay(&mut self) -> Option<Duration> {
-        let present = self.pending.ready.len() + self.in_flight.commands.load(Ordering::Acquire);
-        self.pacing.record_present(present);
-        if self.pending.ready.is_empty()
-            || self.leadership.network.transport.timing.round_trip() >= pacing::ROUND_TRIP_THRESHOLD
-        {
-            self.pacing.end_delay();
-            return None;
-        }
-        let now = self.published.clock.monotonic();
-        self.pacing.delay(&self.pending.ready, &self.in_flight, &self.published.state.read(), now)
+        let round_trip = self.leadership.network.transport.timing.round_trip();
+        let delay = self.pacing.delay(&self.pending.ready, &self.in_flight, round_trip, &self.published)?;
+        // An expiry does not wait for renewals. Its entry takes them along.
+        let tick_in =
+            if self.pacing.has_routine_commands() && self.can_propose() { self.time_until_tick() } else { None };
+        Some(tick_in.map_or(delay, |tick_in| tick_in.min(delay))).filter(|delay| !delay.is_zero())
     }
 
     fn reject_pending(&mut self) {
@@ -342,6 +335,8 @@ impl Proposer {
                 self.pending.take_batch(allow_expensive, close_cost)
             }
         };
+        // The commands that the leader adds below have no client that could send another.
+        let command_count = self.pacing.record_entry(commands.len(), monotonic);
         if commands.is_empty() && !self.pending.is_empty() && !self.is_tick_due() {
             // All pending commands are postponed until an entry in flight completes.
             return Ok(false);
@@ -352,11 +347,8 @@ impl Proposer {
             return Ok(false);
         };
         (self.last_entry_at, self.last_quorum_contact_at) = (monotonic, monotonic);
-        // The commands that the leader adds below have no client that could send another.
-        let command_count = commands.len();
-        if command_count > 0 {
+        if !commands.is_empty() {
             self.last_commands_at = monotonic;
-            self.pacing.record_entry(command_count, monotonic);
         }
         if let Some(raise) = self.next_raise(leader, !commands.is_empty(), monotonic) {
             commands.insert(0, raise);
@@ -418,12 +410,5 @@ impl Proposer {
             }
             RaftStopped
         })
-    }
-}
-
-async fn optional_sleep(wait: Option<Duration>) {
-    match wait {
-        Some(wait) => tokio::time::sleep(wait).await,
-        None => std::future::pending().await,
     }
 }

@@ -1,14 +1,18 @@
 //! The proposer's input queue, and the channels that return each command's result to its caller.
 
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::Poll;
 
 use bytes::Bytes;
-use leasehold_state_machine::{Operation, Outcome, codec};
+use leasehold_state_machine::{Hold, Operation, Outcome, codec};
 use tokio::sync::{mpsc, oneshot};
 
 /// The maximum number of queued commands. Additional commands are rejected as busy.
 pub(crate) const PROPOSALS_MAX: usize = 65_536;
+/// With more queued commands than this, renewals get a queue of their own.
+const BACKLOG_MIN: usize = 1_024;
 /// The maximum size of one encoded command.
 pub(crate) const COMMAND_BYTES_MAX: usize = 2 << 20;
 
@@ -124,19 +128,35 @@ impl Proposal {
         codec::decode_command(&self.command)
             .is_ok_and(|command| matches!(command.operation, Operation::Release(_) | Operation::EndHold(_)))
     }
+
+    #[cold]
+    fn is_renewal(&self) -> bool {
+        codec::decode_command(&self.command).is_ok_and(|command| {
+            matches!(command.operation, Operation::Renew(_) | Operation::Hold(Hold { token: Some(_), .. }))
+        })
+    }
 }
 
 /// The sending end of the proposer's queue, or of the queue for a forwarding stream. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ProposerHandle {
     proposals: mpsc::Sender<Proposal>,
+    renewals: mpsc::Sender<Proposal>,
+}
+
+/// The receiving end. Commands leave it in order, except that renewals overtake a backlog (M142): a late acquire costs
+/// time, whereas a late renewal costs a lock.
+pub(crate) struct ProposalQueue {
+    proposals: mpsc::Receiver<Proposal>,
+    renewals: mpsc::Receiver<Proposal>,
 }
 
 impl ProposerHandle {
     /// Creates a queue. Returns the handle and the receiving end.
-    pub(crate) fn new() -> (Self, mpsc::Receiver<Proposal>) {
+    pub(crate) fn new() -> (Self, ProposalQueue) {
         let (proposals, receiver) = mpsc::channel(PROPOSALS_MAX);
-        (Self { proposals }, receiver)
+        let (renewals, renewal_receiver) = mpsc::channel(PROPOSALS_MAX);
+        (Self { proposals, renewals }, ProposalQueue { proposals: receiver, renewals: renewal_receiver })
     }
 
     pub(crate) fn is_closed(&self) -> bool {
@@ -145,10 +165,71 @@ impl ProposerHandle {
 
     /// Queues a command. If the queue is full, replies with `Busy` immediately.
     pub(crate) fn propose(&self, proposal: Proposal) {
-        match self.proposals.try_send(proposal) {
+        let overtakes = self.proposals.capacity() < PROPOSALS_MAX - BACKLOG_MIN && proposal.is_renewal();
+        let queue = if overtakes { &self.renewals } else { &self.proposals };
+        match queue.try_send(proposal) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(proposal)) => proposal.reply.send(ProposalResult::Busy),
             Err(mpsc::error::TrySendError::Closed(proposal)) => proposal.reply.send(ProposalResult::NotLeader),
         }
+    }
+}
+
+impl ProposalQueue {
+    /// Waits for commands, and appends up to `limit` of them. Returns 0 once the handles are gone. Cancel safe.
+    pub(crate) async fn recv_many(&mut self, buffer: &mut Vec<Proposal>, limit: usize) -> usize {
+        poll_fn(|context| match self.renewals.poll_recv_many(context, buffer, limit.div_ceil(2)) {
+            // The rest of the room goes to the other commands, so that renewals cannot starve them.
+            Poll::Ready(count @ 1..) => Poll::Ready(count + self.take_ready(buffer, limit - count)),
+            _ => self.proposals.poll_recv_many(context, buffer, limit),
+        })
+        .await
+    }
+
+    /// Appends up to `limit` commands that are queued in order, and returns their number.
+    pub(crate) fn take_ready(&mut self, buffer: &mut Vec<Proposal>, limit: usize) -> usize {
+        let before = buffer.len();
+        buffer.extend(std::iter::from_fn(|| self.proposals.try_recv().ok()).take(limit));
+        buffer.len() - before
+    }
+
+    /// Rejects all queued and later commands, none of which has been proposed.
+    pub(crate) fn reject_all(self) {
+        for mut receiver in [self.proposals, self.renewals] {
+            receiver.close();
+            while let Ok(proposal) = receiver.try_recv() {
+                proposal.reply.send(ProposalResult::NotLeader);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use leasehold_state_machine::{Command, Renew};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn renewals_overtake_only_a_backlog_and_are_accepted_when_the_queue_is_full() {
+        let (handle, mut queue) = ProposerHandle::new();
+        let renewal = Operation::Renew(Renew { leases: Vec::new(), all_or_nothing: false });
+        let [renewal, other] =
+            [renewal, Operation::Tick].map(|operation| codec::encode_command(&Command::new(operation)));
+        let propose = |command: &Bytes, count| {
+            (0..count).for_each(|_| handle.propose(Proposal { command: command.clone(), reply: Reply::noop() }));
+        };
+        let mut next_four = async || {
+            let mut buffer = Vec::new();
+            queue.recv_many(&mut buffer, 4).await;
+            buffer.iter().map(Proposal::is_renewal).collect::<Vec<_>>()
+        };
+        propose(&other, 3);
+        propose(&renewal, 1);
+        assert_eq!(next_four().await, [false, false, false, true]);
+        propose(&other, PROPOSALS_MAX);
+        propose(&renewal, 3);
+        assert_eq!(next_four().await, [true, true, false, false]);
+        assert_eq!(next_four().await, [true, false, false, false]);
     }
 }

@@ -13,6 +13,11 @@ use crate::types::term::Term;
 use crate::types::{RaftId, Role};
 
 impl Node {
+    /// Records whether this node has no room for more client connections. It is not healthy meanwhile.
+    pub fn set_connection_limit_reached(&self, is_reached: bool) {
+        self.instance().stalls.is_at_connection_limit.store(is_reached, Ordering::Relaxed);
+    }
+
     /// Switches off this node's own rules for failover, so that a simulation can compare them with plain Raft.
     #[doc(hidden)]
     pub fn use_plain_raft(&self) {
@@ -89,7 +94,8 @@ impl RaftInstance {
             ("slow_disk", has(Problem::SlowDisk)),
             ("full_disk", has(Problem::FullDisk)),
             ("unwritable_disk", has(Problem::UnwritableDisk)),
-            ("no_descriptors", has(Problem::NoDescriptors) || has(Problem::RejectsClients)),
+            ("no_descriptors", has(Problem::NoDescriptors)),
+            ("connection_limit", has(Problem::RejectsClients)),
             ("pausing", has(Problem::Starved)),
             ("lagging", has(Problem::Lagging) || has(Problem::SlowApply)),
             ("stalled", has(Problem::Stalled)),

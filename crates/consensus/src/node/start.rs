@@ -188,7 +188,7 @@ impl RaftInstance {
             failover: FailoverDriver::new(Arc::clone(&stalls), &context.options),
             stalls,
             integrity: Arc::new(integrity),
-            forwarder: Forwarder::new(Arc::clone(transport)),
+            forwarder: Forwarder::new(Arc::clone(transport), Arc::clone(published)),
             membership_changer: MembershipChanger::new(Arc::clone(&leadership)),
             raft,
             bootstrap,

@@ -32,7 +32,7 @@ pub(crate) struct Progress {
     pub(crate) lacks_cpu: bool,
     /// Whether it is out of file descriptors. Open connections still work, but a new leader needs new ones.
     pub(crate) lacks_descriptors: bool,
-    /// Whether it rejects new clients, to keep its last file descriptors for its log and its peers.
+    /// Whether it has no room for more client connections. Its log and its peers still have file descriptors.
     pub(crate) rejects_clients: bool,
     /// Whether its disk has no room for another log segment and snapshot.
     pub(crate) lacks_disk_space: bool,

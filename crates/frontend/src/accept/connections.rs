@@ -11,10 +11,12 @@ use std::time::Duration;
 use leasehold_platform::descriptors::Supply;
 use leasehold_platform::net::{self, Listener, TlsStatus};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::call_limits::ConnectionInfo;
 use super::header_deadline::{HEADER_TIMEOUT, HeaderDeadline, RequestTracker};
+use super::pool::ConnectionPool;
 use super::read_end::DelayedReadEnd;
 use super::read_throttle::ReadThrottle;
 use super::rejections::Shortage;
@@ -36,6 +38,7 @@ const DISCARD_BUFFER_BYTES: usize = 8 * 1024;
 pub(crate) struct Acceptor {
     listener: Listener,
     slots: Arc<ConnectionSlots>,
+    started_at: Instant,
     call_context: Arc<CallContext>,
     abort: CancellationToken,
     gauge: ConnectionGauge,
@@ -81,16 +84,22 @@ pub(crate) struct Connection {
 }
 
 impl Acceptor {
-    /// Creates an acceptor that allows at most `connections_max` open connections (an option of `handler`). Canceling
-    /// `abort` closes all of them.
-    pub(crate) fn new(api: Api, listener: Listener, call_context: Arc<CallContext>, abort: CancellationToken) -> Self {
+    /// Creates an acceptor whose connections need room in `pool`. Canceling `abort` closes all of them.
+    pub(crate) fn new(
+        api: Api,
+        listener: Listener,
+        pool: Arc<ConnectionPool>,
+        call_context: Arc<CallContext>,
+        abort: CancellationToken,
+    ) -> Self {
         let listener = match &call_context.options().security {
             Some(security) => listener.with_tls(security.port(api.protocol(), api.name())),
             None => listener,
         };
         Self {
             listener,
-            slots: ConnectionSlots::new(call_context.options().connections_max),
+            slots: ConnectionSlots::new(vec![pool]),
+            started_at: Instant::now(),
             call_context,
             abort,
             gauge: ConnectionGauge::for_api(api),
@@ -110,7 +119,7 @@ impl Acceptor {
                     let connection = Connection {
                         stream,
                         idle_max,
-                        silence: SilenceTimer::new(idle_max),
+                        silence: SilenceTimer::new(idle_max, self.started_at),
                         grpc: None,
                         has_received_data: false,
                         streaming: StreamingFlag::default(),
@@ -199,7 +208,7 @@ impl Connection {
                 Some(self.idle_max)
             }
         };
-        self.silence.poll_expired(cx, limit).map(|()| io::ErrorKind::TimedOut.into())
+        self.silence.poll_expired(cx, self.header_deadline.is_http1(), limit).map(|()| io::ErrorKind::TimedOut.into())
     }
 }
 

@@ -112,6 +112,10 @@ impl HeaderDeadline {
         !self.is_http2() && self.timer.as_ref().is_some_and(is_current)
     }
 
+    pub(super) fn is_http1(&self) -> bool {
+        self.remaining_preface.is_none()
+    }
+
     pub(super) fn is_http2(&self) -> bool {
         self.remaining_preface.is_some_and(<[u8]>::is_empty)
     }

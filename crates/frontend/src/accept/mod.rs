@@ -6,6 +6,7 @@ pub(crate) mod call_timeout;
 pub(crate) mod connections;
 mod gzip;
 pub(crate) mod header_deadline;
+pub(crate) mod pool;
 mod read_end;
 pub(crate) mod read_throttle;
 pub(crate) mod rejections;

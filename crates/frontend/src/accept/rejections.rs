@@ -22,8 +22,13 @@ pub(crate) enum Shortage {
          -n, or find the client that leaks connections)"
     )]
     Descriptors,
-    #[error("this port has reached its limit of {0} connections (share one connection per client process)")]
-    Connections(usize),
+    #[error(
+        "the node has memory for only {0} connections (give it more memory, raise tuning.memory-mib if that is set, or \
+         find the client that leaks connections)"
+    )]
+    Memory(usize),
+    #[error("the Redis port has reached its limit of {0} connections (raise or remove redis.connections-max)")]
+    RedisLimit(usize),
 }
 
 impl From<Shortage> for CallError {

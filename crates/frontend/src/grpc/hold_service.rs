@@ -7,7 +7,7 @@ use tonic::{Request, Response, Status};
 use super::GrpcHandler;
 use super::unary::{begin_call, finish_call, instrumented_handlers};
 use crate::accept::call_limits;
-use crate::calls::locks::WaitRoom;
+use crate::calls::locks::{WaitRoom, hold_label};
 
 #[tonic::async_trait]
 impl HoldService for GrpcHandler {
@@ -15,7 +15,7 @@ impl HoldService for GrpcHandler {
         let may_wait = request.get_ref().wait_ms.is_some_and(|wait_ms| wait_ms > 0);
         let permit = if may_wait { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
         let (call, time, client, message) =
-            begin_call(&self.calls, if may_wait { "hold_wait" } else { "hold" }, request);
+            begin_call(&self.calls, hold_label(may_wait, request.get_ref().token != 0), request);
         finish_call(call, &client, self.calls.locks.hold(message, WaitRoom::of(&permit), time, client).await)
     }
 

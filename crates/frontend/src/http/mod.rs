@@ -20,10 +20,10 @@ use serde::Serialize;
 use tower_http::timeout::TimeoutLayer;
 
 use crate::accept::connections::Peer;
+use crate::accept::pool::ConnectionPool;
 use crate::calls::Calls;
 use crate::calls::context::NodeHealth;
 use crate::metrics::{limit_use, namespaces, node_metrics, tracked};
-use crate::options::FrontendOptions;
 
 /// Maximum size of a request body. None of these routes reads the body.
 const BODY_BYTES_MAX: usize = 64 * 1024;
@@ -44,13 +44,16 @@ struct RouterState {
     health: NodeHealth,
     node: Node,
     calls: Arc<Calls>,
+    pool: Arc<ConnectionPool>,
     security: Option<TlsPolicy>,
     is_plaintext_exposed: bool,
     metrics_principals: bool,
 }
 
 /// Builds the routes `/livez`, `/readyz`, `/version` and `/metrics`.
-pub(crate) fn router(health: NodeHealth, node: Node, calls: Arc<Calls>, options: &FrontendOptions) -> Router {
+pub(crate) fn router(calls: Arc<Calls>, pool: Arc<ConnectionPool>) -> Router {
+    let (health, node, options) =
+        (calls.context.health().clone(), calls.context.node().clone(), calls.context.options());
     let (security, is_plaintext_exposed) = (options.security.clone(), options.is_plaintext_exposed);
     let metrics_principals = options.metrics_principals;
     Router::new()
@@ -61,7 +64,7 @@ pub(crate) fn router(health: NodeHealth, node: Node, calls: Arc<Calls>, options:
         .route("/metrics", get(serve_metrics))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(TimeoutLayer::with_status_code(StatusCode::REQUEST_TIMEOUT, REQUEST_TIMEOUT))
-        .with_state(RouterState { health, node, calls, security, is_plaintext_exposed, metrics_principals })
+        .with_state(RouterState { health, node, calls, pool, security, is_plaintext_exposed, metrics_principals })
 }
 
 async fn livez() -> &'static str {
@@ -70,7 +73,11 @@ async fn livez() -> &'static str {
 
 async fn readyz(State(state): State<RouterState>) -> impl IntoResponse {
     match state.health.readiness() {
-        Readiness::Ready => (StatusCode::OK, "ok\n".to_owned()),
+        // A load balancer may probe on a connection that was admitted while the node had room.
+        Readiness::Ready => match state.pool.shortage() {
+            None => (StatusCode::OK, "ok\n".to_owned()),
+            Some(shortage) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {shortage}\n")),
+        },
         Readiness::NotReady(reason) | Readiness::NoNewGrants(reason) | Readiness::Unavailable(reason) => {
             let reason = state.node.explain_not_ready(reason).await;
             (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n"))

@@ -62,10 +62,11 @@ pub struct FrontendOptions {
     /// A watch that has had no events for this long receives a progress message.
     pub progress_interval: Duration,
     /// Memory limit of this process, in bytes. Above it, new locks and waits are rejected. Calls in flight may use half
-    /// of it. Defaults to a share of the machine's or container's memory.
+    /// of it, and connections the other half. Defaults to a share of the machine's or container's memory.
     pub memory_max: Option<u64>,
-    /// Maximum number of open connections per port. At the limit, a new connection evicts one that is unauthenticated
-    /// or exceeds its principal's share. If there is none, the new connection is closed.
+    /// Maximum number of open connections on all ports together. The frontend lowers it to what the memory limit and
+    /// the limit on open files allow. At the limit, a new connection evicts one that is unauthenticated or exceeds its
+    /// principal's share. If there is none, the new connection is rejected.
     pub connections_max: usize,
     /// A connection is closed after receiving nothing for this long. It outlasts a client that is too busy to respond to
     /// pings for a minute or two.
@@ -118,7 +119,7 @@ impl Default for FrontendOptions {
             watch_events_per_second: 250_000,
             progress_interval: Duration::from_secs(5),
             memory_max: None,
-            connections_max: 8_192,
+            connections_max: usize::MAX,
             idle_timeout: Duration::from_secs(180),
             shutdown_timeout: Duration::from_secs(3),
             http_origins: Vec::new(),

@@ -32,8 +32,9 @@ pub struct RedisOptions {
     /// Policy for a `DEL` that does not check the owner. The client may have lost the lock long ago, and would release
     /// another client's grant.
     pub del_without_owner_check: DelWithoutOwnerCheck,
-    /// Maximum number of open connections. Further clients get an error and are disconnected.
-    pub connections_max: usize,
+    /// Maximum number of open connections, in addition to the node's limit. Further clients get an error and are
+    /// disconnected.
+    pub connections_max: Option<usize>,
     /// A connection is closed if a request is still incomplete this long after its first byte.
     pub request_timeout: Duration,
     /// A connection is closed if its client reads none of its pending replies for this long.
@@ -92,7 +93,7 @@ impl Default for RedisOptions {
             passwords: Vec::new(),
             set_without_ttl: SetWithoutTtl::Reject,
             del_without_owner_check: DelWithoutOwnerCheck::Reject,
-            connections_max: 10_000,
+            connections_max: None,
             request_timeout: Duration::from_secs(30),
             write_timeout: Duration::from_secs(20),
             scripts_max: 1_024,
@@ -126,7 +127,7 @@ impl RedisOptions {
         // The maximum number of permits that a semaphore supports.
         let permits_max = u32::MAX as usize >> 3;
         for (field, value, max) in [
-            ("redis.connections-max", self.connections_max, permits_max),
+            ("redis.connections-max", self.connections_max.unwrap_or(permits_max), permits_max),
             ("RedisOptions::scripts_max", self.scripts_max, usize::MAX),
             ("RedisOptions::scripts_bytes_max", self.scripts_bytes_max, usize::MAX),
         ] {
@@ -204,8 +205,8 @@ mod tests {
     #[test]
     fn validation_error_names_invalid_field() {
         assert_eq!(validation_error(|o| o.namespace.clear()).field, "redis.namespace");
-        assert_eq!(validation_error(|o| o.connections_max = 0).field, "redis.connections-max");
-        assert_eq!(validation_error(|o| o.connections_max = usize::MAX).field, "redis.connections-max");
+        assert_eq!(validation_error(|o| o.connections_max = Some(0)).field, "redis.connections-max");
+        assert_eq!(validation_error(|o| o.connections_max = Some(usize::MAX)).field, "redis.connections-max");
         assert_eq!(validation_error(|o| o.scripts_max = 0).field, "RedisOptions::scripts_max");
         assert_eq!(validation_error(|o| o.request_timeout = Duration::ZERO).field, "RedisOptions::request_timeout");
         let cap = validation_error(|o| o.set_without_ttl = SetWithoutTtl::Cap(Duration::ZERO));

@@ -1,6 +1,8 @@
-//! Counts the calls in flight against the node's memory limit.
+//! Divides the node's memory limit between connections and calls in flight.
 //!
-//! Calls may use half of the limit, and those that wait three quarters of that half. Waiters therefore always leave
+//! Connections may use half of the limit.
+//!
+//! Calls may use the other half, and those that wait three quarters of that half. Waiters therefore always leave
 //! room for the calls that do not wait. Renewals and releases are counted, but never rejected.
 //!
 //! Each call counts with a fixed size. The memory of the process would show a burst of calls too late, and would not
@@ -18,8 +20,19 @@ const CALL_BYTES: u64 = 20 << 10;
 const HTTP_WAIT_BYTES: u64 = 48 << 10;
 /// The same for a wait on a `Connect` stream or a WebSocket.
 const STREAM_WAIT_BYTES: u64 = 8 << 10;
-/// What calls may use under any limit.
+/// The growth of a node with each idle connection, including its TLS session.
+const CONNECTION_BYTES: u64 = 32 << 10;
+/// What calls may use under any limit. Connections may use as much again.
 const BUDGET_BYTES_MIN: u64 = 32 << 20;
+
+/// Returns how many connections a node with this memory limit admits.
+pub(crate) fn connections_max(limit_bytes: u64) -> usize {
+    usize::try_from(budget_bytes(limit_bytes) / CONNECTION_BYTES).unwrap_or(usize::MAX)
+}
+
+fn budget_bytes(limit_bytes: u64) -> u64 {
+    BUDGET_BYTES_MIN.max(limit_bytes / 2)
+}
 
 #[derive(Debug)]
 pub(crate) struct CallMemory {
@@ -49,8 +62,7 @@ pub(crate) struct CountedBytes {
 impl CallMemory {
     pub(crate) fn new(limit_bytes: u64) -> Self {
         let (total_bytes, wait_bytes) = Default::default();
-        let budget_bytes = BUDGET_BYTES_MIN.max(limit_bytes / 2);
-        Self { limit_mib: limit_bytes >> 20, budget_bytes, total_bytes, wait_bytes }
+        Self { limit_mib: limit_bytes >> 20, budget_bytes: budget_bytes(limit_bytes), total_bytes, wait_bytes }
     }
 
     /// Counts a gRPC or HTTP request.
@@ -109,6 +121,17 @@ impl Drop for CountedBytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_admitted_connection_has_memory_for_a_long_poll() {
+        // The default limits of nodes with 1 GiB and 2 GiB.
+        for (limit_mib, expected) in [(614, 9_824), (1_228, 19_648)] {
+            assert_eq!(connections_max(limit_mib << 20), expected);
+            let memory = CallMemory::new(limit_mib << 20);
+            let polls = (0..expected).map(|_| memory.try_reserve_wait(Api::WebSocket, WaitNeed::Optional));
+            assert!(polls.collect::<CallResult<Vec<_>>>().is_ok(), "{limit_mib} MiB");
+        }
+    }
 
     #[test]
     fn long_polls_of_holders_leave_room_for_waiters_and_those_for_other_calls() {

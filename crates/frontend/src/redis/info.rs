@@ -89,7 +89,7 @@ fn data_sections(server: &RedisServer) -> [(&'static str, SectionFields); 6] {
     ];
     let clients = vec![
         ("connected_clients", read(&stats.connected_clients)),
-        ("maxclients", server.options().connections_max.to_string()),
+        ("maxclients", server.connections_max().to_string()),
         ("blocked_clients", "0".into()),
     ];
     let persistence = ["loading", "async_loading", "rdb_bgsave_in_progress"].map(|name| (name, "0".into()));

@@ -31,6 +31,7 @@ use super::script_cache::ScriptCache;
 use super::sentinel::{Assignments, SentinelMonitor};
 use super::stream::ClientStream;
 use super::transport::Transport;
+use crate::accept::pool::ConnectionPool;
 use crate::accept::slots::{ConnectionSlot, ConnectionSlots};
 use crate::calls::context::{CallContext, CallTiming};
 use crate::calls::locks::LockCalls;
@@ -65,6 +66,8 @@ pub(crate) struct RedisParts {
     pub(crate) statistics: Arc<Statistics>,
     pub(crate) rejections: Arc<RejectedCommands>,
     pub(crate) assignments: Arc<Assignments>,
+    /// A connection needs room in each of them.
+    pub(crate) pools: Vec<Arc<ConnectionPool>>,
 }
 
 /// State shared by all Redis connections of a node.
@@ -81,6 +84,7 @@ pub(super) struct RedisServer {
     pub(super) scripts: ScriptCache,
     pub(super) release_signals: ReleaseSignals,
     pub(super) stats: ServerStats,
+    slots: Arc<ConnectionSlots>,
     connection_gauge: ConnectionGauge,
     pause_detector: Arc<PauseDetector>,
     pipeline_permits: Semaphore,
@@ -100,7 +104,7 @@ pub(super) struct ServerStats {
 
 impl RedisServer {
     fn new(parts: RedisParts, listeners: &RedisListeners) -> Arc<Self> {
-        let RedisParts { call_context, locks, reads, statistics, rejections, assignments } = parts;
+        let RedisParts { call_context, locks, reads, statistics, rejections, assignments, pools } = parts;
         let options = &call_context.options().redis;
         let port = |address: std::io::Result<SocketAddr>| address.map_or(0, |address| address.port());
         Arc::new(Self {
@@ -122,6 +126,7 @@ impl RedisServer {
             stats: ServerStats::default(),
             release_signals: ReleaseSignals::default(),
             pause_detector: Arc::new(PauseDetector::new()),
+            slots: ConnectionSlots::new(pools),
             connection_gauge: ConnectionGauge::for_api(Api::Redis),
             pipeline_permits: Semaphore::new(PIPELINED_COMMANDS_MAX),
             expensive_script_limiter: RateLimiter::new(Duration::from_secs(1) / 4),
@@ -130,6 +135,10 @@ impl RedisServer {
 
     pub(super) fn options(&self) -> &RedisOptions {
         &self.call_context.options().redis
+    }
+
+    pub(super) fn connections_max(&self) -> usize {
+        self.call_context.options().connections_max.min(self.options().connections_max.unwrap_or(usize::MAX))
     }
 
     /// Returns a permit to run a command concurrently with an earlier one on its connection, or `None` if the node-wide
@@ -186,8 +195,7 @@ pub(crate) async fn serve(
     let server = RedisServer::new(parts, &listeners);
     let (sentinel_server, stopped) = (Arc::clone(&server), stop.clone());
     runtime::spawn(async move { stopped.run_until_cancelled(sentinel_server.sentinel.run()).await });
-    let max = server.options().connections_max;
-    let (slots, open_connections) = (ConnectionSlots::new(max), watch::Sender::new(()));
+    let (slots, open_connections) = (&server.slots, watch::Sender::new(()));
     let security = server.call_context.options().security.clone();
     let tls_port = security.map(|security| security.port(Protocol::Redis, Api::Redis.name()));
     let mut redirected = pin!(async {

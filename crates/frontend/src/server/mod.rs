@@ -22,7 +22,7 @@ use futures_util::future::BoxFuture;
 use leasehold_consensus::clock::Clock;
 use leasehold_consensus::{ApplyObserver, Node, runtime};
 use leasehold_platform::net::{Listener, TlsPolicy};
-use leasehold_platform::simulation;
+use leasehold_platform::{descriptors, simulation};
 use leasehold_proto::FILE_DESCRIPTOR_SET;
 use leasehold_state_machine::{Event, EventKind, StateMachine};
 use tokio_util::sync::CancellationToken;
@@ -33,6 +33,7 @@ pub use self::dapr_listeners::{DaprAddresses, DaprListeners, ListenError};
 use self::listener::CloseSignals;
 use self::outage::Outage;
 use crate::accept::connections::Acceptor;
+use crate::accept::pool::{self, ConnectionPool};
 use crate::calls::context::{CallContext, HealthMonitor, PeerQueryHandler};
 use crate::calls::locks::{HoldSubscribers, HoldUpdate, SubscriptionKey, WaitEnd, WaitRegistry};
 use crate::calls::{Calls, EventConsumers};
@@ -40,9 +41,9 @@ use crate::dapr::AppIdMonitor;
 use crate::http::{console, v1};
 use crate::metrics::{self, Api};
 use crate::options::{DaprOptionsError, FrontendOptions, FrontendOptionsError};
-use crate::redis;
 use crate::redis::{Assignments, RejectedCommands};
 use crate::watch::EventBus;
+use crate::{quota, redis};
 
 /// The client-facing server of one node.
 ///
@@ -152,9 +153,11 @@ impl Frontend {
     }
 
     /// Like `new`, but dates the history of locks with `clock`, which must not run slower than the node's.
-    pub fn with_clock(options: FrontendOptions, clock: Clock) -> Result<Self, FrontendError> {
+    pub fn with_clock(mut options: FrontendOptions, clock: Clock) -> Result<Self, FrontendError> {
         options.validate()?;
         options.dapr.validate()?;
+        let room = quota::connections_max(options.memory_limit_bytes()).min(descriptors::connections_max());
+        options.connections_max = options.connections_max.min(room);
         if !simulation::is_running() {
             // The recorder calibrates the CPU clock against the real clock, which a simulation does not have.
             metrics::install_recorder();
@@ -227,7 +230,11 @@ impl Frontend {
         let cluster_contact = Arc::<redis::ClusterConnectivity>::default();
         let contact = monitor_contact(Arc::clone(&calls), Arc::clone(&cluster_contact), signals.outage.clone());
         runtime::spawn(stop.clone().run_until_cancelled_owned(contact));
-        let http_router = crate::http::router(health.clone(), node.clone(), Arc::clone(&calls), &options);
+        let node_pool = ConnectionPool::for_node(options.connections_max);
+        let redis_pool = options.redis.connections_max.map(ConnectionPool::for_redis);
+        let pools: Vec<_> = redis_pool.into_iter().chain([Arc::clone(&node_pool)]).collect();
+        runtime::spawn(stop.clone().run_until_cancelled_owned(pool::report_health(node.clone(), pools.clone())));
+        let http_router = crate::http::router(Arc::clone(&calls), Arc::clone(&node_pool));
         #[cfg(feature = "failpoints")]
         let http_router = http_router.merge(crate::http::failpoints::routes());
         let dapr_routes = crate::dapr::routes(Arc::clone(&dapr_locks), health.clone(), None);
@@ -240,7 +247,8 @@ impl Frontend {
         let redis_closed = abort.child_token();
         runtime::spawn(monitor.run(node, shutdown.clone(), redis_closed.clone()));
 
-        let connections = |api, listener| Acceptor::new(api, listener, Arc::clone(&context), abort.clone());
+        let connections =
+            |api, listener| Acceptor::new(api, listener, node_pool.clone(), context.clone(), abort.clone());
         let grpc = grpc::serve(connections(Api::Grpc, listeners.grpc), grpc_routes, context.clone(), signals.clone());
         let http = http::serve(connections(Api::Http, listeners.http), http_router, context.clone(), signals.clone());
         let dapr = dapr::serve(listeners.dapr, &dapr_locks, &health, connections, &signals)?;
@@ -254,6 +262,7 @@ impl Frontend {
                     statistics: Arc::clone(&calls.statistics),
                     rejections,
                     assignments,
+                    pools,
                 };
                 redis::serve(listeners, parts, cluster_contact, &shutdown, &stop, &abort).await;
             }

@@ -1,4 +1,4 @@
-//! Serves the connections for which a listener has no room ([`crate::accept::slots`]). Monitoring works on them, and
+//! Serves the connections for which the node has no room ([`crate::accept::slots`]). Monitoring works on them, and
 //! every other request fails with the reason. That includes `/readyz`, so load balancers send new clients elsewhere.
 
 use axum::Router;
@@ -10,14 +10,18 @@ use axum::response::Response;
 
 use crate::accept::call_limits::ConnectionInfo;
 use crate::accept::connections::Peer;
-use crate::accept::rejections::Shortage;
 use crate::error::status::to_status;
 use crate::http::v1::call_error_response;
 
-const MONITORING_PATHS: [&str; 3] = ["/livez", "/metrics", "/version"];
-/// The calls of `cluster health` and `cluster status`.
-const STATUS_PATHS: [&str; 3] =
-    ["/leasehold.v1.ClusterService/Status", "/leasehold.v1.ClusterService/ListRedisMoves", "/v1/cluster"];
+/// The last three are the calls of `cluster health` and `cluster status`.
+const MONITORING_PATHS: [&str; 6] = [
+    "/livez",
+    "/metrics",
+    "/version",
+    "/leasehold.v1.ClusterService/Status",
+    "/leasehold.v1.ClusterService/ListRedisMoves",
+    "/v1/cluster",
+];
 
 pub(super) fn with_grpc_rejections(routes: Router) -> Router {
     routes.layer(from_fn(reject_grpc))
@@ -29,7 +33,7 @@ pub(super) fn with_http_rejections(routes: Router) -> Router {
 
 async fn reject_grpc(request: Request, next: Next) -> Response {
     match request.extensions().get::<ConnectionInfo>().and_then(ConnectionInfo::shortage) {
-        Some(shortage) if !is_served(request.uri().path(), shortage) => to_status(&shortage.into()).into_http(),
+        Some(shortage) if !MONITORING_PATHS.contains(&request.uri().path()) => to_status(&shortage.into()).into_http(),
         _ => next.run(request).await,
     }
 }
@@ -38,7 +42,7 @@ async fn reject_http(request: Request, next: Next) -> Response {
     let peer = request.extensions().get::<ConnectInfo<Peer>>();
     let Some(shortage) = peer.and_then(|ConnectInfo(peer)| peer.shortage()) else { return next.run(request).await };
     let is_http1 = request.version() <= Version::HTTP_11;
-    let mut response = if is_served(request.uri().path(), shortage) {
+    let mut response = if MONITORING_PATHS.contains(&request.uri().path()) {
         next.run(request).await
     } else {
         call_error_response(shortage.into())
@@ -47,10 +51,4 @@ async fn reject_http(request: Request, next: Next) -> Response {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
     response
-}
-
-/// The cluster status reports a lack of descriptors, but not a full port. It must not pass for a healthy node's.
-/// `cluster health` recognizes a full port by `NOT_READY`, so the status call must not fail with that for another reason.
-fn is_served(path: &str, shortage: Shortage) -> bool {
-    MONITORING_PATHS.contains(&path) || shortage == Shortage::Descriptors && STATUS_PATHS.contains(&path)
 }

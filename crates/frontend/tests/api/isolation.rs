@@ -12,7 +12,6 @@ use leasehold_state_machine::{ChangeAccess, Role};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tonic::{Code, Request};
-use tonic_types::StatusExt as _;
 
 use crate::server::{Server, acquire_request, connect, eventually, wait_until_ready, with_timeout};
 
@@ -129,30 +128,37 @@ async fn unauthenticated_connections_are_evicted_at_limit() {
     server.lock_client().acquire(with_token("lht_a", acquire_request("a", None))).await.unwrap();
 }
 
+async fn wait_for_connection_limit_metric(server: &Server, value: u8) {
+    let sample = format!("leasehold_node_problem{{problem=\"connection_limit\"}} {value}");
+    let request = "GET /metrics HTTP/1.1\r\nconnection: close\r\n\r\n";
+    let scrape = async || read_until_closed(connect_and_send(server.http_addr, request).await).await;
+    with_timeout(async { while !scrape().await.contains(&sample) {} }).await;
+}
+
 #[tokio::test]
-async fn full_port_tells_new_clients_its_limit() {
-    const CAUSE: &str = "limit of 1 connections";
+async fn full_node_rejects_clients_on_every_port_and_is_unhealthy() {
+    const CAUSE: &str = "memory for only 1 connections";
     let server = start_with_tokens(FrontendOptions { connections_max: 1, ..FrontendOptions::default() }).await;
     let get = post_request("/v1/lock", "lht_a", r#"{"name": "a"}"#);
     let mut admitted = connect_and_send(server.http_addr, &get).await;
     assert_eq!(read_status(&mut admitted).await, "200");
+
     let response = read_until_closed(connect_and_send(server.http_addr, &with_connection_close(&get)).await).await;
     assert!(response.starts_with("HTTP/1.1 503") && response.contains(CAUSE), "{response}");
-
-    let mut admitted = server.lock_client();
-    admitted.acquire(with_token("lht_a", acquire_request("a", None))).await.unwrap();
     let rejected = server.lock_client().acquire(with_token("lht_a", acquire_request("b", None))).await.unwrap_err();
     assert!(rejected.code() == Code::Unavailable && rejected.message().contains(CAUSE), "{rejected:?}");
-}
 
-/// `cluster health` recognizes a full port by this reason.
-#[tokio::test]
-async fn status_call_on_a_full_port_fails_with_not_ready() {
-    let server = start_with_tokens(FrontendOptions { connections_max: 1, ..FrontendOptions::default() }).await;
-    let mut admitted = server.lock_client();
-    admitted.acquire(with_token("lht_a", acquire_request("a", None))).await.unwrap();
-    let rejected = ClusterServiceClient::new(server.channel()).status(v1::StatusRequest::default()).await.unwrap_err();
-    assert_eq!(rejected.get_details_error_info().unwrap().reason, "NOT_READY");
+    wait_for_connection_limit_metric(&server, 1).await;
+    let status =
+        ClusterServiceClient::new(server.channel()).status(with_token("lht_a", v1::StatusRequest::default())).await;
+    let problem = format!("{:?}", status.unwrap().into_inner());
+    assert!(problem.contains("has no room for more connections"), "{problem}");
+
+    admitted.write_all(b"GET /readyz HTTP/1.1\r\nconnection: close\r\n\r\n").await.unwrap();
+    let response = read_until_closed(admitted).await;
+    assert!(response.contains("HTTP/1.1 503") && response.contains(CAUSE), "{response}");
+    wait_for_connection_limit_metric(&server, 0).await;
+    server.lock_client().acquire(with_token("lht_a", acquire_request("b", None))).await.unwrap();
 }
 
 #[tokio::test]

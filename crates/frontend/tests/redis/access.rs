@@ -146,7 +146,7 @@ async fn expensive_scripts_are_throttled_but_lock_scripts_are_not() {
 
 #[tokio::test]
 async fn unauthenticated_connections_are_evicted_at_limit() {
-    let server = start_server(RedisOptions { connections_max: 2, ..RedisOptions::default() }).await;
+    let server = start_server(RedisOptions { connections_max: Some(2), ..RedisOptions::default() }).await;
     server.grant_access("worker", "lht_worker", Role::Use, &["*"]).await;
     server.change_access(ChangeAccess::RequireToken { enabled: true }).await;
     let (mut first, mut anonymous) = (RespClient::connect_to(&server).await, RespClient::connect_to(&server).await);

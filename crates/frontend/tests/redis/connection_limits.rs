@@ -6,11 +6,11 @@ use leasehold_frontend::RedisOptions;
 use tokio::io::AsyncWriteExt;
 
 use crate::resp::{RespClient, Value, encode_line, encode_request, ok, start_and_connect, start_server};
-use crate::server::{eventually, with_timeout};
+use crate::server::{eventually, http_get, with_timeout};
 
 #[tokio::test]
 async fn connection_over_limit_gets_error_and_is_closed() {
-    let server = start_server(RedisOptions { connections_max: 2, ..RedisOptions::default() }).await;
+    let server = start_server(RedisOptions { connections_max: Some(2), ..RedisOptions::default() }).await;
     let (mut first, mut second) = (RespClient::connect_to(&server).await, RespClient::connect_to(&server).await);
     first.call("PING").await;
     second.call("PING").await;
@@ -19,6 +19,10 @@ async fn connection_over_limit_gets_error_and_is_closed() {
     assert!(third.is_closed().await);
     let info = first.call("INFO").await.expect_text();
     assert!(info.contains("connected_clients:2\r\n") && info.contains("rejected_connections:1\r\n"), "{info}");
+    assert!(info.contains("maxclients:2\r\n"), "{info}");
+    let is_unhealthy = async || http_get(server.http_addr, "/metrics").await.body.contains("\"connection_limit\"} 1");
+    with_timeout(async { while !is_unhealthy().await {} }).await;
+    assert_eq!(http_get(server.http_addr, "/readyz").await.status, 200, "the other ports still have room");
     drop(second);
     let mut disconnected = false;
     for _ in 0..1_000 {

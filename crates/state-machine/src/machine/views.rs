@@ -19,6 +19,21 @@ use crate::{
 };
 
 impl StateMachine {
+    /// Returns how the hold with this first token was lost, as far as that is still recorded: its namespace, the reason,
+    /// and the note of a force-release. Only one of its locks has that note.
+    #[must_use]
+    pub fn hold_loss(&self, first_token: FencingToken) -> Option<(&str, LossReason, &str)> {
+        let losses = self.tables.losses();
+        let (lock, first) = losses.get_by_token(first_token)?;
+        let following = (0..u64::from(Limits::default().locks_per_acquire_max))
+            .map_while(|offset| losses.get_by_token(FencingToken(first_token.0 + offset)));
+        let mut together = following.take_while(|(other, loss)| {
+            (other.namespace(), loss.reason, loss.lost_at) == (lock.namespace(), first.reason, first.lost_at)
+        });
+        let note = together.find_map(|(_, loss)| loss.note.as_deref());
+        Some((lock.namespace(), first.reason, note.unwrap_or_default()))
+    }
+
     #[must_use]
     pub fn table_sizes(&self) -> TableSizes {
         let tables = &self.tables;

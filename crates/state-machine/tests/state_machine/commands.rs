@@ -291,20 +291,3 @@ fn effects_report_whether_entry_ended_waits() {
     assert!(ends_waits(5_001, vec![]).0, "a wait timed out");
     assert!(!ends_waits(5_002, vec![]).0);
 }
-
-#[test]
-fn only_wait_behind_another_waiter_is_deferrable() {
-    let mut log = TestLog::bootstrapped();
-    let [holder, first, second] = [1, 2, 3].map(|client| lock_with_wait(req_id(client, 1), "a", 60_000, 10_000));
-    assert!(!log.machine.would_queue_behind_waiter(&holder), "the lock is free");
-    log.apply_entry(0, vec![holder.clone()]);
-    assert!(!log.machine.would_queue_behind_waiter(&first), "the release may already be in flight");
-    log.apply_entry(0, vec![first.clone()]);
-    assert!(log.machine.would_queue_behind_waiter(&second));
-    assert!(!log.machine.would_queue_behind_waiter(&try_lock(req_id(4, 1), "a", 60_000)));
-    log.apply_entry(0, vec![second.clone()]);
-    assert_eq!(
-        [holder, first, second].map(|repeated| log.machine.would_queue_behind_waiter(&repeated)),
-        [false, false, true]
-    );
-}

@@ -39,12 +39,14 @@ pub(crate) struct StallMonitor {
     timers: Mutex<StallTimers>,
     writability: Mutex<Writability>,
     pub(crate) is_stopping: AtomicBool,
+    /// Set by the frontend.
+    pub(crate) is_at_connection_limit: AtomicBool,
 }
 
 impl StallMonitor {
     pub(crate) fn new(leadership: Arc<Leadership>, log: LogStore) -> Arc<Self> {
-        let (timers, writability, is_stopping) = Default::default();
-        Arc::new(Self { leadership, log, timers, writability, is_stopping })
+        let (timers, writability, is_stopping, is_at_connection_limit) = Default::default();
+        Arc::new(Self { leadership, log, timers, writability, is_stopping, is_at_connection_limit })
     }
 
     /// Records progress in the transfer or installation of a snapshot.
@@ -99,6 +101,7 @@ impl StallMonitor {
             running_sync: syncs.is_syncing.then_some(syncs.completed_count),
             forwarded_index,
             descriptors: Supply::for_next(CLIENT_DESCRIPTORS_MIN),
+            is_at_connection_limit: self.is_at_connection_limit.load(Ordering::Relaxed),
             election_max: leadership.election_max,
             limits: leadership.limits(),
         }

@@ -45,6 +45,7 @@ pub(super) struct Sample {
     pub(super) forwarded_index: u64,
     /// The supply of file descriptors for a few more clients.
     pub(super) descriptors: Supply,
+    pub(super) is_at_connection_limit: bool,
     pub(super) election_max: Duration,
     pub(super) limits: Limits,
 }
@@ -80,7 +81,7 @@ pub(super) struct StallTimers {
     pub(super) log: StallTimer,
     pub(super) appends: StallTimer,
     pub(super) descriptors: StallTimer,
-    /// How much longer the node counts as rejecting clients. Otherwise, each descriptor that is freed and taken again
+    /// How much longer the node counts as rejecting clients. Otherwise, each connection that closes and is replaced
     /// would make it healthy for a moment.
     pub(super) rejects_clients_for: Duration,
     pub(super) links: BTreeMap<RaftId, EchoState>,
@@ -103,7 +104,7 @@ impl StallTimers {
         let has_heartbeats = silence <= limits.heartbeat_gap();
         self.lacks_cpu = self.pauses.sample(sample.now, sample.election_max);
         self.descriptors.sample((sample.descriptors == Supply::Exhausted).then_some((0, 0)));
-        self.rejects_clients_for = if sample.descriptors == Supply::Ample {
+        self.rejects_clients_for = if sample.descriptors == Supply::Ample && !sample.is_at_connection_limit {
             self.rejects_clients_for.saturating_sub(SAMPLE_INTERVAL)
         } else {
             limits.descriptor_shortage()

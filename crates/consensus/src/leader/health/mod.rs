@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::leader::assessment::{Assessment, Problem, Voters};
 use crate::types::{NodeNumber, RaftId, format_node_numbers, format_nodes};
 
-pub(crate) const CLIENTS_REMEDY: &str = "raise LimitNOFILE or ulimit -n, or find the client that leaks connections";
+pub(crate) const CLIENTS_REMEDY: &str = "raise the limit that its log names, or find the client that leaks connections";
 pub(crate) const CPU_REMEDY: &str = "check its CPU limit, the load and swapping";
 pub(crate) const DESCRIPTORS_REMEDY: &str = "raise LimitNOFILE or ulimit -n";
 pub(crate) const DISK_REMEDY: &str = "check `dmesg` and `iostat -x 1`, or stop the node";
@@ -135,7 +135,7 @@ fn describe(problem: Problem, node: NodeNumber, voter: &Assessment) -> String {
         }
         Problem::NoDescriptors => format!("node {node} is out of file descriptors ({DESCRIPTORS_REMEDY})"),
         Problem::RejectsClients => {
-            format!("node {node} is out of file descriptors for new clients ({CLIENTS_REMEDY})")
+            format!("node {node} has no room for more connections ({CLIENTS_REMEDY})")
         }
         Problem::Starved => format!("node {node} keeps pausing ({CPU_REMEDY})"),
         Problem::Detached => format!("node {node} is not in contact with the leader (if that lasts, {LINK_REMEDY})"),

@@ -103,7 +103,7 @@ fn tolerance_stops_and_problems_follow_from_disks_indexes_and_links() {
         (3, &[Starved(2)], Some(0), &[2], "node 2 keeps pausing"),
         (3, &[Starved(1), Starved(2)], Some(0), &[1, 2], "node 1 keeps pausing; node 2 keeps pausing"),
         (3, &[NoDescriptors(2)], Some(0), &[2], "node 2 is out of file descriptors"),
-        (3, &[RejectsClients(2)], Some(0), &[2], "node 2 is out of file descriptors for new clients"),
+        (3, &[RejectsClients(2)], Some(0), &[2], "node 2 has no room for more connections"),
         (3, &[Unwritable(2)], Some(0), &[2], "node 2 cannot write new files: quota"),
         (
             3,

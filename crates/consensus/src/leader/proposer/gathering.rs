@@ -17,10 +17,13 @@
 
 use std::time::Duration;
 
-use super::pacing::FULL_BATCH_COMMANDS;
+use crate::leader::patience::FULL_BATCH_COMMANDS;
 
 /// The number of entries over which the rate without waiting is measured.
 pub(super) const MEASURED_ENTRIES: u32 = 32;
+/// A longer time between two entries shows that the clients were idle. The rate is then measured anew: averaged over that
+/// time, it would be so low that waiting always seems to pay.
+const IDLE_GAP_MIN: Duration = Duration::from_millis(100);
 /// The rate is not judged during this many entries, because the first includes the wait for the groups to merge.
 const GRACE_ENTRIES: u32 = 8;
 /// The rate that gathering must reach, in percent of the rate without it. The margin absorbs some noise.
@@ -53,6 +56,7 @@ pub(super) struct Gathering {
     since: Duration,
     entries: u32,
     commands: u32,
+    last_entry_at: Duration,
     /// The highest number of commands that were ready or in flight at once, since the measurement began.
     most_present: usize,
     /// The length of the current or last pause, or zero if the last attempt was worth it.
@@ -75,10 +79,12 @@ impl Gathering {
 
     /// Returns the state after an entry with this many commands of clients has been proposed.
     pub(super) fn after_entry(self, commands: usize, now: Duration) -> Self {
-        let counted = Self { entries: self.entries + 1, commands: self.commands + commands as u32, ..self };
+        let counted =
+            Self { entries: self.entries + 1, commands: self.commands + commands as u32, last_entry_at: now, ..self };
         let interval = || now.saturating_sub(self.since) / counted.commands.max(1);
-        let fresh = Self { since: now, pause_entries: self.pause_entries, ..Self::default() };
+        let fresh = Self { since: now, last_entry_at: now, pause_entries: self.pause_entries, ..Self::default() };
         match self.phase {
+            Phase::Measuring if now.saturating_sub(self.last_entry_at) >= IDLE_GAP_MIN => fresh,
             Phase::Measuring if counted.entries < MEASURED_ENTRIES => counted,
             // A single client has nobody to wait for.
             Phase::Measuring if self.most_present <= 1 => fresh,
@@ -151,6 +157,9 @@ mod tests {
             ("a wait that runs out ends it", &[SPLIT, merged(10), RAN_OUT], 0),
             ("the rate is not judged at first", &[SPLIT, (7, 16, 16, 3_000)], 16),
             ("a gain of 7 % is too little", &[SPLIT, (8, 16, 16, 3_000)], 0),
+            ("the time before the first entry does not count", &[(1, 1, 1, 9_000_000), SPLIT, (8, 16, 16, 3_000)], 0),
+            ("nor does an idle time", &[split(9), (1, 1, 1, 9_000_000), SPLIT, (8, 16, 16, 3_000)], 0),
+            ("after which gathering is tried", &[split(9), (1, 1, 1, 9_000_000), SPLIT, merged(8)], 16),
             ("a failure is followed by a pause", &[SPLIT, RAN_OUT, split(15), SPLIT], 0),
             ("which ends", &[SPLIT, RAN_OUT, split(16), SPLIT], 16),
             ("a second pause is longer", &[SPLIT, RAN_OUT, split(48), RAN_OUT, split(63), SPLIT], 0),

@@ -18,7 +18,7 @@ use crate::types::TypeConfig;
 #[derive(Default)]
 pub(super) struct InFlightCounts {
     pub(super) entries: AtomicUsize,
-    /// The total number of commands in those entries, without those that the proposer has added itself.
+    /// The total number of commands in those entries, without routine renewals and the proposer's own.
     pub(super) commands: AtomicUsize,
     /// The number of those entries that end many grants or waits by closing leases.
     pub(super) expensive_entries: AtomicUsize,

@@ -63,9 +63,9 @@ impl Drop for CallTimer {
     }
 }
 
-/// Returns whether a call acquires, renews or releases locks without waiting for another client.
+/// Returns whether a call acquires or releases locks without waiting for another client. A renewal may wait for others.
 fn is_in_latency_trend(call: &str) -> bool {
-    matches!(call, "acquire" | "release" | "renew" | "hold" | "end_hold" | "close_lease" | "try_lock" | "unlock")
+    matches!(call, "acquire" | "release" | "hold" | "end_hold" | "close_lease" | "try_lock" | "unlock")
         || matches!(call, "set" | "setnx" | "del" | "delex" | "delifeq" | "expire" | "pexpire")
         || matches!(call, "eval" | "evalsha" | "exec")
 }

@@ -6,6 +6,7 @@
 //! client has.
 
 mod anonymous;
+mod loss_poll;
 
 use std::time::Duration;
 
@@ -20,6 +21,7 @@ use leasehold_state_machine::{
 };
 use tokio::time::{Instant, timeout_at};
 
+pub(crate) use self::loss_poll::LossPoll;
 use super::admission::{Admission, Request};
 use super::hold_subscribers::{HoldSubscription, HoldUpdate, SubscriptionKey};
 use super::release::recordable_exit_status;
@@ -390,6 +392,15 @@ impl LockCalls {
         let exit_status = recordable_exit_status(exit_status, || self.context.state().level());
         let token = token.filter(|_| self.context.state().level() >= LEVEL_LOCK_CALLS);
         Ok(Operation::EndHold(EndHold { request, exit_status, token }))
+    }
+}
+
+/// Returns the metric label of a hold request. Those that may be delayed on purpose have labels of their own.
+pub(crate) fn hold_label(may_wait: bool, names_token: bool) -> &'static str {
+    match (may_wait, names_token) {
+        (true, _) => "hold_wait",
+        (false, true) => "renew",
+        (false, false) => "hold",
     }
 }
 

@@ -43,7 +43,7 @@ pub(crate) use self::by_owner::{CasOutcome, NewTtl, UnlockOutcome, holder_summar
 pub(crate) use self::cancel::CancelGuard;
 use self::cancel::{CancelQueue, Timeouts};
 use self::generated_ids::RequestIdGenerator;
-pub(crate) use self::hold::{HoldContext, end_hold_response};
+pub(crate) use self::hold::{HoldContext, LossPoll, end_hold_response, hold_label};
 pub(crate) use self::hold_subscribers::{HoldSubscribers, HoldUpdate, SubscriptionKey};
 use self::memory::MemoryLimit;
 pub(crate) use self::mutex::LockOptions;

@@ -18,6 +18,10 @@ use crate::quota::SharePermit;
 use crate::validate;
 use crate::watch::{EventBus, WatchFilter, WatchTarget, WatchThrottle, Watcher};
 
+/// The watch of a session gets progress messages this much less often. Every holder with a session has such a watch,
+/// and needs the messages only to resume from a recent revision.
+const SESSION_PROGRESS_FACTOR: u32 = 3;
+
 /// A watch whose client is reauthorized whenever permissions change.
 pub(crate) struct AuthorizedWatch {
     watcher: Watcher,
@@ -68,7 +72,9 @@ impl ReadCalls {
         // Subscribe to permission changes and to events before determining the start revision, so that nothing is
         // missed in between.
         let access_version = self.event_bus.access_version();
-        let mut watcher = Watcher::register(&self.event_bus, filter.clone(), self.context.options().progress_interval)?;
+        let factor = if matches!(filter.target, WatchTarget::Session(_)) { SESSION_PROGRESS_FACTOR } else { 1 };
+        let progress_interval = self.context.options().progress_interval.saturating_mul(factor);
+        let mut watcher = Watcher::register(&self.event_bus, filter.clone(), progress_interval)?;
         let after = self.start_position(after, time).await?;
         let revision_offset = RevisionOffset::of(&self.context.state());
         let mut scope = WatchScope::from_filter(&filter, &self.context.state());

@@ -22,7 +22,7 @@ pub(super) enum HttpError {
     Call(#[from] CallError),
     #[error("no such call. Available calls: {}", endpoint_list())]
     UnknownEndpoint,
-    #[error("no such call on this connection. Available calls: hold, release, ping")]
+    #[error("no such call on this connection. Available calls: hold, await-loss, release, ping")]
     UnknownOperation,
     #[error(
         "this is a WebSocket endpoint: send a GET request over HTTP/1.1 with `Upgrade: websocket`. A proxy must pass \

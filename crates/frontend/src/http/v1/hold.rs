@@ -1,5 +1,5 @@
-//! The `hold` and `release` endpoints. This module only converts between JSON and protobuf, and [`crate::calls`] does
-//! the rest.
+//! The `hold`, `await-loss` and `release` endpoints. This module only converts between JSON and protobuf, and
+//! [`crate::calls`] does the rest.
 
 use std::num::NonZeroU64;
 
@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::fields::{JsonFields, describe_type};
 use super::{EndpointResult, LabeledResponse, RequestHandler};
-use crate::calls::locks::WaitRoom;
+use crate::calls::locks::{LossPoll, WaitRoom};
 use crate::error::CallError;
 
 /// The state of a hold, as returned to the client.
@@ -71,6 +71,14 @@ impl RequestHandler<'_> {
             self.calls.locks.hold(message, WaitRoom::of(&permit), self.timing, self.client.identity).await?.state;
         let state = state.unwrap_or_else(|| State::Lost(v1::HoldLost::default()));
         Ok(LabeledResponse { result_label: result_label(&state), ..LabeledResponse::ok(&HoldJson::from(&state)) })
+    }
+
+    pub(super) async fn await_loss(&self, fields: JsonFields) -> EndpointResult {
+        let (poll, client) = (parse_loss_poll(fields)?, self.client.identity);
+        let permit = self.limiter.try_acquire(self.calls.context.quota_class(client.principal));
+        let _streaming = self.client.streaming_flag.begin();
+        let lost = self.calls.locks.await_loss(poll, WaitRoom::of(&permit), client).await?;
+        Ok(LabeledResponse { result_label: result_label(&lost), ..LabeledResponse::ok(&HoldJson::from(&lost)) })
     }
 
     pub(super) async fn release(&self, fields: JsonFields) -> EndpointResult {
@@ -132,6 +140,12 @@ impl<'a> From<&'a State> for HoldJson<'a> {
             }),
         }
     }
+}
+
+pub(super) fn parse_loss_poll(mut fields: JsonFields) -> Result<LossPoll, CallError> {
+    let (id, token) = (fields.take_string("id")?, fields.take_u64("token")?);
+    fields.finish()?;
+    LossPoll::new(&id, token.unwrap_or_default())
 }
 
 pub(super) fn parse_end_hold_request(mut fields: JsonFields) -> Result<v1::EndHoldRequest, CallError> {

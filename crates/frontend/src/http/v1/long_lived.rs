@@ -1,7 +1,7 @@
-//! Limits long-lived requests: waiting `mutex/lock` and `hold` calls, and event streams.
+//! Limits long-lived requests: waiting `mutex/lock` and `hold` calls, `await-loss`, and event streams.
 //!
 //! Each one occupies a whole connection, because HTTP/1.1 handles requests sequentially. They may therefore use only
-//! part of the port's connection limit, which leaves room for renewals and releases.
+//! part of the node's connection limit, which leaves room for renewals and releases.
 
 use std::sync::Arc;
 

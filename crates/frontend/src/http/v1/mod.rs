@@ -36,6 +36,7 @@ use self::long_lived::LongRequestLimiter;
 use crate::accept::connections::Peer;
 use crate::calls::Calls;
 use crate::calls::context::{CallTimer, CallTiming};
+use crate::calls::locks::hold_label;
 use crate::metrics::Api;
 
 const JSON_CONTENT_TYPE: &str = "application/json";
@@ -43,11 +44,12 @@ const OPENAPI_SPEC: &str = include_str!("openapi.json");
 const OPENAPI_FILE_NAME: &str = "openapi.json";
 
 /// The endpoints, by their path under `/v1/`.
-const ENDPOINTS: [(&str, Endpoint); 17] = [
+const ENDPOINTS: [(&str, Endpoint); 18] = [
     ("mutex/lock", Endpoint::Lock),
     ("mutex/renew", Endpoint::Renew),
     ("mutex/unlock", Endpoint::Unlock),
     ("hold", Endpoint::Hold),
+    ("await-loss", Endpoint::AwaitLoss),
     ("release", Endpoint::Release),
     ("locks", Endpoint::ListLocks),
     ("lock", Endpoint::GetLock),
@@ -69,6 +71,7 @@ enum Endpoint {
     Renew,
     Unlock,
     Hold,
+    AwaitLoss,
     Release,
     ListLocks,
     GetLock,
@@ -169,7 +172,9 @@ impl HttpApiState {
             Endpoint::Lock => mutex::may_wait(fields),
             _ => fields.peek("wait_ms").is_some_and(|wait_ms| *wait_ms != 0),
         });
-        let call = CallTimer::start(Api::Http, endpoint.metric_label(may_wait));
+        let names_token =
+            fields.as_ref().is_ok_and(|fields| fields.peek("token").is_some_and(|token| !token.is_null()));
+        let call = CallTimer::start(Api::Http, endpoint.metric_label(may_wait, names_token));
         let dispatched = async { self.dispatch(endpoint, fields?, &client).await };
         match dispatched.await {
             Ok(LabeledResponse { result_label, response }) => {
@@ -193,6 +198,7 @@ impl HttpApiState {
             Endpoint::Renew => handler.renew_mutex(fields).await,
             Endpoint::Unlock => handler.unlock_mutex(fields).await,
             Endpoint::Hold => handler.hold(fields).await,
+            Endpoint::AwaitLoss => Box::pin(handler.await_loss(fields)).await,
             Endpoint::Release => handler.release(fields).await,
             Endpoint::ListLocks => Box::pin(handler.list_locks(fields)).await,
             Endpoint::GetLock => Box::pin(handler.get_lock(fields)).await,
@@ -211,16 +217,15 @@ impl HttpApiState {
 }
 
 impl Endpoint {
-    /// Returns the call's metric label, consistent with the other APIs. Waiting holds have their own label, because
-    /// their latency does not reflect the node's performance.
-    fn metric_label(self, may_wait: bool) -> &'static str {
+    /// Returns the call's metric label, consistent with the other APIs.
+    fn metric_label(self, may_wait: bool, names_token: bool) -> &'static str {
         match self {
             Self::Lock if may_wait => "lock_wait",
             Self::Lock => "try_lock",
             Self::Renew => "renew",
             Self::Unlock => "unlock",
-            Self::Hold if may_wait => "hold_wait",
-            Self::Hold => "hold",
+            Self::Hold => hold_label(may_wait, names_token),
+            Self::AwaitLoss => "loss_wait",
             Self::Release => "end_hold",
             Self::ListLocks => "list",
             Self::GetLock => "get",

@@ -82,6 +82,7 @@ fn run(script: Script<'_>) -> (Option<u128>, bool) {
             running_sync: (has(Stores) || has(TestsDisk)).then_some(0),
             forwarded_index: if has(Forwards) { now.as_millis() as u64 } else { 0 },
             descriptors: leasehold_platform::descriptors::Supply::Ample,
+            is_at_connection_limit: false,
             election_max: ms(400),
             limits,
         };

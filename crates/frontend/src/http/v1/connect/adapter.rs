@@ -62,6 +62,13 @@ impl Adapter for WebSocketAdapter {
         let timer = CallTimer::with_start_time(time.started_at(), client.api, name);
         match operation {
             Ok(Operation::Hold(message)) => self.start_hold(multiplexer, id, timer, message, time),
+            Ok(Operation::AwaitLoss(poll)) => {
+                let (calls, client, room) = (Arc::clone(calls), *client, multiplexer.room_to_wait(2));
+                let is_wait = room.is_available();
+                let lost =
+                    async move { FinishedHold { id, timer, state: calls.locks.await_loss(poll, room, client).await } };
+                multiplexer.push_future(is_wait, Box::pin(lost));
+            }
             Ok(Operation::Release(message)) => match calls.locks.validate_end_hold(&message, client) {
                 Ok(end) => multiplexer.submit_release(SingleCommandRequest { id, timer, hold: None }, end, time),
                 Err(error) => self.fail_request(id, timer, client, &error.into()),

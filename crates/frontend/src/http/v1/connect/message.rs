@@ -7,9 +7,10 @@ use leasehold_proto::v1;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
+use crate::calls::locks::{LossPoll, hold_label};
 use crate::http::v1::body;
 use crate::http::v1::error::HttpError;
-use crate::http::v1::hold::{parse_end_hold_request, parse_hold_request};
+use crate::http::v1::hold::{parse_end_hold_request, parse_hold_request, parse_loss_poll};
 use crate::multiplexer::RequestKind;
 
 /// No further responses are added to a message once it reaches this size. Its last response may take it over the limit.
@@ -26,9 +27,10 @@ pub(super) struct Request {
 }
 
 #[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "kebab-case")]
 enum CallName {
     Hold,
+    AwaitLoss,
     Release,
     Ping,
     /// A call that a newer client may send. Only that request fails, and the connection stays open.
@@ -39,6 +41,7 @@ enum CallName {
 #[expect(clippy::large_enum_variant, reason = "it is never stored, and boxing would allocate for every hold")]
 pub(super) enum Operation {
     Hold(v1::HoldRequest),
+    AwaitLoss(LossPoll),
     Release(v1::EndHoldRequest),
 }
 
@@ -51,7 +54,7 @@ impl Request {
         match self.call {
             CallName::Ping => RequestKind::Ping,
             CallName::Release => RequestKind::Release,
-            CallName::Hold | CallName::Unknown => RequestKind::Other,
+            CallName::Hold | CallName::AwaitLoss | CallName::Unknown => RequestKind::Other,
         }
     }
 
@@ -61,9 +64,12 @@ impl Request {
         match self.call {
             CallName::Ping => unreachable!("the multiplexer responds to pings"),
             CallName::Hold => match fields().and_then(|fields| Ok(parse_hold_request(fields)?)) {
-                Ok(hold) if hold.wait_ms() > 0 => ("hold_wait", Ok(Operation::Hold(hold))),
-                hold => ("hold", hold.map(Operation::Hold)),
+                Ok(hold) => (hold_label(hold.wait_ms() > 0, hold.token != 0), Ok(Operation::Hold(hold))),
+                Err(error) => ("hold", Err(error)),
             },
+            CallName::AwaitLoss => {
+                ("loss_wait", fields().and_then(|fields| Ok(Operation::AwaitLoss(parse_loss_poll(fields)?))))
+            }
             CallName::Release => {
                 ("end_hold", fields().and_then(|fields| Ok(Operation::Release(parse_end_hold_request(fields)?))))
             }

@@ -1,4 +1,4 @@
-//! `/v1/connect`: a WebSocket that carries `hold` and `release` calls for any number of holds (leases that a client
+//! `/v1/connect`: a WebSocket that carries the calls of any number of holds (leases that a client
 //! acquires and renews by repeating one call; see docs/reference/http.md).
 //!
 //! This file implements the handshake, [`message`] defines the format, and [`task`] serves an open connection. It
