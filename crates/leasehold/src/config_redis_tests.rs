@@ -65,7 +65,7 @@ fn redis_table_resolves_policies_limits_and_passwords() {
         secret.display()
     );
     let redis = Settings::merge(parse_flags(&MINIMAL_FLAGS), parse_toml(&text).unwrap()).unwrap().frontend.redis;
-    assert_eq!((redis.namespace.as_str(), redis.connections_max), ("all", 7));
+    assert_eq!((redis.namespace.as_str(), redis.connections_max), ("all", Some(7)));
     assert_eq!(redis.set_without_ttl, SetWithoutTtl::Cap(Duration::from_secs(3600)));
     assert_eq!(redis.del_without_owner_check, DelWithoutOwnerCheck::Allow);
     let (one, two) = (&redis.passwords[0], &redis.passwords[1]);

@@ -22,6 +22,14 @@ pub fn raise_limit() -> Option<u64> {
     if raised { wanted } else { current }
 }
 
+/// Returns how many client connections the limit on open files allows. That leaves the reserve free, and as many again
+/// for the files and peer connections that the node has open.
+#[must_use]
+pub fn connections_max() -> usize {
+    let limit = getrlimit(Resource::Nofile).current.filter(|_| !simulation::is_running());
+    limit.and_then(|limit| usize::try_from(limit - 2 * reserve(limit)).ok()).unwrap_or(usize::MAX)
+}
+
 /// How many more descriptors the process can open, in descending order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Supply {

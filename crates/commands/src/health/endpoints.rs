@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
-use leasehold_client::{
-    ClientOptions, DetailedError, EndpointErrorKind, NodeStatus, StatusResponse, cluster_status_detailed,
-};
+use leasehold_client::{ClientOptions, DetailedError, NodeStatus, StatusResponse, cluster_status_detailed};
 use leasehold_command_io::exit::Failure;
 use leasehold_command_io::output::print_notice;
 use leasehold_platform::names;
@@ -40,13 +38,10 @@ impl EndpointCheck {
             return Ok(check);
         };
         for (address, response) in options.endpoints.iter().zip(&responses) {
-            let Err(error) = response else { continue };
-            let is_full = !error.endpoints_with(EndpointErrorKind::ConnectionLimit).is_empty();
+            if response.is_ok() {
+                continue;
+            }
             match find_node(&status.nodes, address).await {
-                Some(node) if is_full => check.problems.push(format!(
-                    "node {} has reached its limit of connections at {address} (share one connection per client process)",
-                    node.id
-                )),
                 Some(node) if node.up => check.problems.push(format!(
                     "node {} is up, but does not respond at {address} (check the firewall and its listen address)",
                     node.id

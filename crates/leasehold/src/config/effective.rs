@@ -110,6 +110,6 @@ impl Listing {
         self.add("redis.set-without-ttl", without_ttl);
         let allows_del = redis.del_without_owner_check == DelWithoutOwnerCheck::Allow;
         self.add("redis.del-without-owner-check", if allows_del { "allow" } else { "refuse" });
-        self.add("redis.connections-max", redis.connections_max);
+        self.add_all("redis.connections-max", redis.connections_max);
     }
 }

@@ -65,7 +65,7 @@ pub(super) struct FileRedis {
     #[arg(skip)]
     #[serde(deserialize_with = "lenient::keyword")]
     del_without_owner_check: Option<CommandPolicy>,
-    /// Maximum number of Redis client connections (default: 10000)
+    /// Maximum number of Redis client connections (default: only the node's limit)
     #[arg(skip)]
     #[serde(deserialize_with = "lenient::number")]
     connections_max: Option<usize>,
@@ -136,7 +136,7 @@ impl FileRedis {
             passwords: resolve_passwords(self.passwords, warnings)?,
             set_without_ttl,
             del_without_owner_check,
-            connections_max: self.connections_max.unwrap_or(default.connections_max),
+            connections_max: self.connections_max,
             ..default
         };
         options.validate().map_err(|error| ConfigError::new(error.field, error.problem))?;

@@ -71,9 +71,9 @@ fn node_without_descriptors_for_clients_can_be_monitored_and_names_the_cause() {
         let connect = |address| TcpStream::connect(address).unwrap();
         let silent: Vec<_> = [http, &cluster.endpoints].into_iter().cycle().take(100).map(connect).collect();
 
-        wait_for_health(&cluster, 75, "degraded: node 1 is out of file descriptors for new clients");
+        wait_for_health(&cluster, 75, "degraded: node 1 has no room for more connections");
         assert!(http_get(http, "/livez").starts_with("HTTP/1.1 200"));
-        assert!(http_get(http, "/metrics").contains("{problem=\"no_descriptors\"} 1"));
+        assert!(http_get(http, "/metrics").contains("{problem=\"connection_limit\"} 1"));
         for path in ["/readyz", "/v1/connect"] {
             let response = http_get(http, path);
             assert!(response.starts_with("HTTP/1.1 503") && response.contains(CAUSE), "{response}");
@@ -95,7 +95,7 @@ fn node_without_descriptors_for_clients_can_be_monitored_and_names_the_cause() {
 fn node_without_descriptors_for_clients_commits_and_must_be_restarted_first() {
     let mut cluster = Cluster::start_three_nodes();
     let _leaked = leak_connections(&cluster, 3);
-    wait_for_health(&cluster, 75, "node 3 is out of file descriptors for new clients");
+    wait_for_health(&cluster, 75, "node 3 has no room for more connections");
     assert_eq!(cluster.run(["cluster", "can-stop", "1"]).code, 75);
     eventually("node 3 can stop", || cluster.run(["cluster", "can-stop", "3"]).code == 0);
     cluster.stop_first_node();

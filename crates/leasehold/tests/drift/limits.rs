@@ -159,13 +159,12 @@ fn principal_quota_value_and_doc(name: &str) -> [String; 2] {
 
 /// Renders the table of fixed limits that are named in errors.
 fn fixed_limits_table() -> Result<String> {
-    let connections = FrontendOptions::default().connections_max as u64;
     let row = |name: &str| {
         let found = match ALIASED_LIMITS.iter().find(|(renamed, ..)| *renamed == name) {
             Some((_, file, renamed)) => constant_value_and_doc(CHECKOUT.file_text(file), renamed),
             None if name == "http_waits_max" => Some([
-                format_number(connections - connections / 4),
-                "HTTP requests of this node that wait or watch.".into(),
+                "a share".into(),
+                "Waiting or watching HTTP requests may use three quarters of the connections.".into(),
             ]),
             None if name.starts_with("principal_") => Some(principal_quota_value_and_doc(name)),
             None => option_default_and_doc(name).or_else(|| {
@@ -183,7 +182,6 @@ fn fixed_limits_table() -> Result<String> {
 fn unnamed_limits_table() -> Result<String> {
     let node = FrontendOptions::default();
     let mut rows = vec![
-        ["Connections on each gRPC or HTTP port".to_owned(), format_number(node.connections_max as u64)],
         ["Silence before a gRPC or HTTP connection is closed".to_owned(), format!("{} s", node.idle_timeout.as_secs())],
         [
             "Events per second for the watches of one principal".to_owned(),
