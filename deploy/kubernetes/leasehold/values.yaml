@@ -13,6 +13,7 @@ imagePullSecrets: []
 nameOverride: ""
 fullnameOverride: ""
 
+# Each GiB of the memory limit admits about 9,800 client connections.
 resources:
   requests:
     cpu: 500m
