@@ -192,8 +192,8 @@ impl ClientOptions {
         self
     }
 
-    /// Keeps the client on a randomly chosen endpoint. By default it moves to the leader, if that is one of
-    /// `endpoints`, which saves a round trip per operation. If you set `dialer`, do so first.
+    /// Keeps the client on a randomly chosen endpoint. By default it moves to the leader once it has released a lock, if
+    /// the leader is one of `endpoints`. That saves a round trip per operation. If you set `dialer`, do so first.
     #[must_use]
     pub fn without_leader_preference(mut self) -> Self {
         self.dialer = self.dialer.without_leader_preference();

@@ -21,6 +21,9 @@ use crate::runtime::{Spawner, sleep, with_timeout};
 
 /// How often to check whether the stream of a pinned or discovered endpoint is still used.
 const IDLE_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// While another configured endpoint works, the reconnect backoff is extended by this multiple, to at most 10 s. A node
+/// that has restarted then does not get the connections of all clients within one second.
+const SPARE_BACKOFF_EXTENSION: u32 = 9;
 
 pub(super) const OTHER_CLUSTER_MESSAGE: &str = "the node belongs to another cluster";
 
@@ -136,7 +139,13 @@ impl Connector {
             if self.run_streams(id, &endpoint).await == Disconnect::StreamEnded {
                 backoff.reset();
             }
-            sleep(backoff.next_delay()).await;
+            let delay = backoff.next_delay();
+            let pause = async {
+                sleep(delay).await;
+                let is_needed = self.endpoints.wait_until(|table| !table.is_any_configured_up());
+                with_timeout(delay * SPARE_BACKOFF_EXTENSION, is_needed).await;
+            };
+            self.endpoints.wait_to_reconnect(pause).await;
         }
     }
 }

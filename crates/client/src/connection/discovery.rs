@@ -170,7 +170,7 @@ impl DiscoveredEndpoint {
             if self.connector.run_streams(self.id, self).await == Disconnect::StreamEnded {
                 backoff.reset();
             }
-            sleep(backoff.next_delay()).await;
+            endpoints.wait_to_reconnect(sleep(backoff.next_delay())).await;
         }
     }
 }

@@ -35,6 +35,8 @@ pub(super) struct EndpointTable {
     endpoints: BTreeMap<EndpointId, Endpoint>,
     next_id: EndpointId,
     has_connected: bool,
+    /// Whether any release has received its response.
+    pub(super) has_released: bool,
     /// Set without a network, where no task would replace a retired stream.
     pub(super) keeps_streams: bool,
     /// Set until the first poll for the cluster's nodes has ended.

@@ -20,14 +20,24 @@ pub(crate) struct Endpoints {
     changes: watch::Sender<()>,
     /// Notified when the pool decides to search for the leader.
     pub(super) search_notify: Notify,
+    reconnect_notify: Notify,
     /// The cluster of the configured endpoints, once a node has reported it.
     cluster_id: Mutex<Option<String>>,
+}
+
+/// What a frame shows about its node.
+#[derive(Clone, Copy)]
+pub(super) struct FrameSummary {
+    pub(super) has_write_result: bool,
+    pub(super) has_release: bool,
+    pub(super) is_leader: Option<bool>,
 }
 
 impl Endpoints {
     pub(super) fn new(addresses: &[String], clock: Clock) -> Self {
         let (table, changes) = (Mutex::new(EndpointTable::new(addresses)), watch::Sender::new(()));
-        Self { table, clock, changes, search_notify: Notify::new(), cluster_id: Mutex::default() }
+        let (search_notify, reconnect_notify) = (Notify::new(), Notify::new());
+        Self { table, clock, changes, search_notify, reconnect_notify, cluster_id: Mutex::default() }
     }
 
     pub(super) fn read<T>(&self, read: impl FnOnce(&EndpointTable) -> T) -> T {
@@ -48,6 +58,20 @@ impl Endpoints {
     pub(super) async fn wait_until(&self, condition: impl Fn(&EndpointTable) -> bool) {
         // Cannot fail, because `self` owns the sender.
         let _ = self.changes.subscribe().wait_for(|()| self.read(&condition)).await;
+    }
+
+    /// Waits for `backoff` before a connection attempt, or until [`Self::reconnect_now`] is called.
+    pub(super) async fn wait_to_reconnect(&self, backoff: impl Future<Output = ()>) {
+        tokio::select! {
+            biased;
+            () = self.reconnect_notify.notified() => {}
+            () = backoff => {}
+        }
+    }
+
+    /// Ends the backoff of the endpoints that have no stream.
+    pub(crate) fn reconnect_now(&self) {
+        self.reconnect_notify.notify_waiters();
     }
 
     /// Returns the stream for the next request.
@@ -82,10 +106,11 @@ impl Endpoints {
         self.read(|table| table.pool.not_before()).map_or(Duration::ZERO, |end| end.since(self.clock.now()))
     }
 
-    /// Records a frame: whether it has the result of a write, and the node's role. This is on the hot path, so it wakes
-    /// other tasks only if something has changed.
-    pub(super) fn record_frame(&self, stream: &Stream, has_write_result: bool, is_leader: Option<bool>, now: Moment) {
+    /// Records a frame. This is on the hot path, so it wakes other tasks only if something has changed.
+    pub(super) fn record_frame(&self, stream: &Stream, frame: FrameSummary, now: Moment) {
+        let FrameSummary { has_write_result, has_release, is_leader } = frame;
         let (id, mut table) = (stream.endpoint, self.table.lock());
+        table.has_released |= has_release;
         if has_write_result {
             table.pool.on_success(id, now);
         }
@@ -93,7 +118,9 @@ impl Endpoints {
             return;
         }
         let was_on_leader = table.pool.is_on_leader();
+        // Only a client that releases locks gains from the leader. Those that hold or wait stay spread over the nodes.
         if let Some(is_leader) = is_leader
+            && (has_release || (is_leader && table.has_released))
             && !table.is_outranked(id)
             && table.pool.on_role(id, is_leader, now)
         {

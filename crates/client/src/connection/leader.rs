@@ -1,7 +1,7 @@
 //! Finds the leader among the configured endpoints, because a follower adds a round trip to every operation.
 //!
-//! Every response reports whether its node is the leader, and the pool prefers a node that is. This task only makes the
-//! idle nodes report their roles. No operation waits for it.
+//! Every response reports whether its node is the leader, and a client that releases locks prefers a node that is. This
+//! task only makes the idle nodes report their roles. No operation waits for it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +21,7 @@ pub(super) async fn search_on_demand(connector: Arc<Connector>) {
         endpoints.search_notify.notified().await;
         endpoints.read(|table| table.streams().skip(1).for_each(|stream| stream.ping(PROBE_ID)));
         if with_timeout(PROBE_TIMEOUT, endpoints.wait_until(|table| table.pool.is_on_leader())).await.is_none() {
+            endpoints.reconnect_now();
             pinned_ips::refresh_and_connect(&connector).await;
         }
     }

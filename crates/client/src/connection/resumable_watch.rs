@@ -16,8 +16,8 @@ use tonic::Code;
 use crate::clock::Moment;
 use crate::connection::Connection;
 use crate::connection::attempts::AttemptTracker;
-use crate::connection::backoff::Backoff;
-use crate::connection::endpoint_table::EndpointId;
+use crate::connection::backoff::{Backoff, jitter};
+use crate::connection::endpoint_table::{EndpointId, EndpointTable};
 use crate::connection::retry_decision::{RetryDecision, RetryableError};
 use crate::connection::subscription::Subscription;
 use crate::error::Error;
@@ -26,6 +26,8 @@ use crate::selection::constants::GAP_DELAY;
 
 /// How long a watch waits for a usable node before it retries.
 const STREAM_WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest pause of a quiet watch after a node has ended it with a retryable error.
+const QUIET_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// An event on a watched lock or session, or on the watch itself.
 #[derive(Debug, Clone, PartialEq)]
@@ -66,7 +68,11 @@ pub(crate) struct ResumableWatch {
     /// The last revision before a gap whose end is not known yet.
     gap_start: Option<Revision>,
     has_started: bool,
+    /// See [`Self::for_renewed_session`].
+    is_quiet: bool,
     subscription: Option<Subscription>,
+    /// The endpoint that requests used when the subscription began.
+    selected_endpoint: Option<EndpointId>,
     awaiting_first_response: bool,
     subscribed_at: Moment,
     /// The endpoint that last cut the watch off because of a limit. The next subscription tries the others first.
@@ -98,7 +104,9 @@ impl ResumableWatch {
             resume_after,
             gap_start: None,
             has_started: false,
+            is_quiet: false,
             subscription: None,
+            selected_endpoint: None,
             awaiting_first_response: true,
             exhausted_endpoint: None,
             compacted_endpoints: BTreeSet::new(),
@@ -108,9 +116,14 @@ impl ResumableWatch {
         }
     }
 
-    /// Makes the watch outlast the start of a shutdown, for a session whose guards may still be in use.
-    pub(crate) fn until_disconnected(self) -> Self {
-        Self { stop_token: self.connection.stop_token.clone(), ..self }
+    /// Makes this the watch that reports the losses of a session. It outlasts the start of a shutdown, because guards may
+    /// still be in use.
+    ///
+    /// It is also quiet: it causes no pings, and its errors are no failures of the endpoint. Thousands of holders would
+    /// otherwise ping every second, and all reconnect during an election. The session's renewals detect a failed node
+    /// instead, and the watch follows them to the next one.
+    pub(crate) fn for_renewed_session(self) -> Self {
+        Self { stop_token: self.connection.stop_token.clone(), is_quiet: true, ..self }
     }
 
     /// Returns the next item. An error is final: the client was closed, or the watch was rejected. This method is
@@ -144,7 +157,13 @@ impl ResumableWatch {
             self.subscribe().await;
             return Ok(());
         };
-        match subscription.next().await {
+        let selected = self.selected_endpoint;
+        let answer = tokio::select! {
+            biased;
+            answer = subscription.next() => answer,
+            () = self.connection.endpoints.wait_until(|table| table.selected() != selected), if self.is_quiet => None,
+        };
+        match answer {
             Some(Answer::Watch(response)) => self.handle_response(response),
             Some(Answer::Error(error)) => self.handle_error(error)?,
             Some(other) => return Err(Error::unexpected_response(&other)),
@@ -160,17 +179,22 @@ impl ResumableWatch {
             self.retry_at = None;
         }
         let endpoints = &self.connection.endpoints;
+        // Read before the stream is picked, so that no later change is missed.
+        self.selected_endpoint = endpoints.read(EndpointTable::selected);
         let excluded = self.compacted_endpoints.iter().copied().chain(self.exhausted_endpoint.take()).collect();
         let stream = match endpoints.pick_excluding(&excluded) {
             Some(stream) => stream,
             None => match endpoints.wait_for_stream(STREAM_WAIT_TIMEOUT).await {
-                Some(stream) => stream,
+                Some(stream) => {
+                    self.selected_endpoint = Some(stream.endpoint);
+                    stream
+                }
                 // Back off, because the wait returns immediately if all endpoints have failed permanently.
                 None => return self.schedule_retry(Duration::ZERO),
             },
         };
         let (namespace, target) = (self.namespace.clone(), self.target.clone());
-        match stream.subscribe(v1::WatchRequest { namespace, target, after: self.resume_after }) {
+        match stream.subscribe(v1::WatchRequest { namespace, target, after: self.resume_after }, self.is_quiet) {
             Ok(subscription) => {
                 (self.awaiting_first_response, self.subscribed_at) = (true, self.connection.clock.now());
                 self.subscription = Some(subscription);
@@ -230,6 +254,10 @@ impl ResumableWatch {
             RetryDecision::Fail(_) => {
                 self.exhausted_endpoint = self.endpoint();
                 self.drop_subscription(Duration::ZERO);
+                Ok(())
+            }
+            RetryDecision::Retry(RetryableError { retry_after, .. }) if self.is_quiet => {
+                self.fail_subscription(retry_after.max(jitter(QUIET_RETRY_DELAY)));
                 Ok(())
             }
             RetryDecision::Retry(RetryableError { verdict, retry_after, .. }) => {

@@ -46,7 +46,7 @@ pub(crate) struct Stream {
     pub(crate) round_trip: Mutex<Duration>,
     outbound: mpsc::Sender<Operation>,
     pending: Mutex<PendingOperations>,
-    /// Notified when a call or watch starts on an idle stream.
+    /// Notified when the stream may have become busy.
     busy_notify: Notify,
     close_token: CancellationToken,
     /// Cancelled when the stream is retired or closed.
@@ -59,7 +59,7 @@ struct PendingOperations {
     last_id: u64,
     calls: BTreeMap<u64, PendingCall>,
     /// Unlike a call, a watch receives many responses.
-    watches: BTreeMap<u64, mpsc::Sender<Answer>>,
+    watches: BTreeMap<u64, PendingWatch>,
     is_closed: bool,
     /// Why calls were last ended without a response.
     problem: Option<String>,
@@ -70,6 +70,12 @@ struct PendingCall {
     caller: oneshot::Sender<Answer>,
     /// Whether the call is an acquire that may wait in a queue.
     is_wait: bool,
+}
+
+#[derive(Debug)]
+struct PendingWatch {
+    reader: mpsc::Sender<Answer>,
+    is_quiet: bool,
 }
 
 impl PendingOperations {
@@ -125,7 +131,7 @@ impl Stream {
         if pending.is_closed || pending.calls.len() >= PENDING_CALLS_MAX {
             return None;
         }
-        if pending.is_idle() {
+        if pending.calls.is_empty() {
             self.busy_notify.notify_one();
         }
         let id = pending.next_id();
@@ -134,7 +140,12 @@ impl Stream {
     }
 
     /// Starts a watch. The subscription yields its responses until the stream closes or the reader lags too far behind.
-    pub(crate) fn subscribe(self: &Arc<Self>, watch: WatchRequest) -> Result<Subscription, StreamError> {
+    /// A quiet watch causes no pings.
+    pub(crate) fn subscribe(
+        self: &Arc<Self>,
+        watch: WatchRequest,
+        is_quiet: bool,
+    ) -> Result<Subscription, StreamError> {
         let (sender, receiver) = mpsc::channel(WATCH_RESPONSES_MAX);
         let operation = operation::Operation::Watch(watch);
         if let Some(error) = oversize_error(&operation) {
@@ -149,7 +160,7 @@ impl Stream {
             }
             self.busy_notify.notify_one();
             let id = pending.next_id();
-            pending.watches.insert(id, sender);
+            pending.watches.insert(id, PendingWatch { reader: sender, is_quiet });
             id
         };
         let observed = self.observer.as_ref().map(|observer| (observer.clone(), observer.sent(&operation)));
@@ -182,9 +193,9 @@ impl Stream {
             if let Some(PendingCall { caller, .. }) = pending.calls.remove(&id) {
                 // The caller may have dropped the future.
                 let _ = caller.send(body);
-            } else if let Some(watcher) = pending.watches.get(&id) {
+            } else if let Some(watch) = pending.watches.get(&id) {
                 let is_last = matches!(body, Answer::Error(_));
-                if watcher.try_send(body).is_err() {
+                if watch.reader.try_send(body).is_err() {
                     lagging.push(id);
                 } else if is_last {
                     pending.watches.remove(&id);
@@ -204,12 +215,13 @@ impl Stream {
         let _ = self.outbound.try_send(Operation { id, timeout_ms: 0, operation: None });
     }
 
-    /// Returns whether any call or watch depends on the stream.
+    /// Returns whether the stream needs liveness checks: it has a call, or a watch that is not quiet.
     pub(crate) fn is_busy(&self) -> bool {
-        !self.pending.lock().is_idle()
+        let pending = self.pending.lock();
+        !pending.calls.is_empty() || pending.watches.values().any(|watch| !watch.is_quiet)
     }
 
-    /// Waits until a call or watch starts on an idle stream. May wake spuriously.
+    /// Waits until the stream becomes busy. May wake spuriously.
     pub(crate) async fn wait_until_busy(&self) {
         self.busy_notify.notified().await;
     }
@@ -368,7 +380,7 @@ mod tests {
     async fn watch_receives_multiple_responses_and_stops_on_drop() {
         let (stream, mut sent) = Stream::new(0, String::new(), None);
         let stream = Arc::new(stream);
-        let mut subscription = stream.subscribe(WatchRequest::default()).unwrap();
+        let mut subscription = stream.subscribe(WatchRequest::default(), false).unwrap();
         let id = sent.recv().await.unwrap().id;
         for _ in 0..3 {
             stream.deliver(response_for(id));
@@ -383,7 +395,7 @@ mod tests {
     async fn lagging_subscriber_is_stopped_but_keeps_buffered_responses() {
         let (stream, mut sent) = Stream::new(0, String::new(), None);
         let stream = Arc::new(stream);
-        let mut subscription = stream.subscribe(WatchRequest::default()).unwrap();
+        let mut subscription = stream.subscribe(WatchRequest::default(), false).unwrap();
         let id = sent.recv().await.unwrap().id;
         for _ in 0..=WATCH_RESPONSES_MAX {
             stream.deliver(response_for(id));

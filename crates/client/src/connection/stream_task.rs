@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use crate::clock::{Clock, Moment};
-use crate::connection::endpoints::Endpoints;
+use crate::connection::endpoints::{Endpoints, FrameSummary};
 use crate::connection::error_messages;
 use crate::connection::stream::{PING_ID, Stream};
 use crate::connection::transport::InboundStream;
@@ -123,7 +123,9 @@ impl StreamTask {
         if pinged_at.is_some() {
             *self.stream.round_trip.lock() = self.liveness.round_trip();
         }
-        self.endpoints.record_frame(&self.stream, has_write_result, frame.leader.filter(|_| self.prefers_leader), now);
+        let has_release = frame.answers.iter().any(|answer| matches!(answer.answer, Some(Answer::Release(_))));
+        let is_leader = frame.leader.filter(|_| self.prefers_leader);
+        self.endpoints.record_frame(&self.stream, FrameSummary { has_write_result, has_release, is_leader }, now);
         self.stream.deliver(frame);
         let problem = match &ping {
             Some(Some(Answer::Error(error))) if Code::from(error.code) == Code::Unavailable => Some(&error.message),

@@ -20,9 +20,11 @@ use crate::connection::error_messages::{self, WRONG_PORT_MESSAGE, diagnose_statu
 use crate::connection::grpc_channel::GrpcChannel;
 use crate::runtime::with_timeout;
 
-/// The interval between HTTP/2 keepalive pings. A node that is silent for this interval plus `KEEP_ALIVE_TIMEOUT` is
-/// considered dead, even if its kernel still responds.
-const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// The silence after which a call with its own connection sends an HTTP/2 keepalive ping. A node that is silent for
+/// this interval plus `KEEP_ALIVE_TIMEOUT` is considered dead, even if its kernel still responds.
+const CALL_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// A stream in use has liveness checks of its own, so its keepalive only replaces an unused connection that is dead.
+const STREAM_KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(60);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum size of a response. A page of locks with long queues can be large.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -60,7 +62,7 @@ pub(crate) async fn open_stream(
     operations: mpsc::Receiver<Operation>,
 ) -> Result<(InboundStream, AuthChannel), EndpointError> {
     let bearer = dialer.bearer(address).map_err(EndpointError::unavailable)?;
-    let (channel, diagnosis) = dial(dialer, address, &bearer, timeout).await?;
+    let (channel, diagnosis) = dial(dialer, address, &bearer, timeout, STREAM_KEEP_ALIVE_INTERVAL).await?;
     let opening = async {
         let mut client =
             LockServiceClient::new(GrpcChannel(channel.clone())).max_decoding_message_size(RESPONSE_BYTES_MAX);
@@ -80,7 +82,7 @@ pub(crate) async fn cluster_status(
     timeout: Duration,
 ) -> StatusResult {
     let bearer = dialer.bearer(address).map_err(EndpointError::unavailable)?;
-    let (channel, diagnosis) = dial(dialer, address, &bearer, timeout).await?;
+    let (channel, diagnosis) = dial(dialer, address, &bearer, timeout, CALL_KEEP_ALIVE_INTERVAL).await?;
     request_status(channel, request, timeout, &diagnosis).await
 }
 
@@ -125,7 +127,8 @@ pub(crate) async fn call_on_new_connection<T, F: Future<Output = RpcResult<T>>>(
     call: impl Fn(GrpcChannel) -> F,
 ) -> Result<T, CallFailure> {
     let bearer = dialer.bearer(address).map_err(EndpointError::unavailable).map_err(CallFailure::Endpoint)?;
-    let (channel, diagnosis) = dial(dialer, address, &bearer, connect_timeout).await.map_err(CallFailure::Endpoint)?;
+    let dialed = dial(dialer, address, &bearer, connect_timeout, CALL_KEEP_ALIVE_INTERVAL).await;
+    let (channel, diagnosis) = dialed.map_err(CallFailure::Endpoint)?;
     let status = match with_timeout(timeout, call(GrpcChannel(channel))).await {
         Some(Ok(response)) => return Ok(response.into_inner()),
         Some(Err(status)) => status,
@@ -167,11 +170,12 @@ async fn dial(
     address: &str,
     bearer: &Bearer,
     timeout: Duration,
+    keep_alive_interval: Duration,
 ) -> Result<(AuthChannel, Diagnosis), EndpointError> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| EndpointError::unavailable(error.to_string()))?
         .connect_timeout(timeout)
-        .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)
+        .http2_keep_alive_interval(keep_alive_interval)
         .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
         .keep_alive_while_idle(true);
     let diagnosis = Diagnosis::default();

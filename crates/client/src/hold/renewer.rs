@@ -30,9 +30,15 @@ const CLOCK_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const BATCH_WINDOW: Duration = Duration::from_millis(20);
 /// The maximum number of renewals in one message.
 const RENEWALS_PER_MESSAGE: usize = 1_000;
-/// The maximum wait for the response to a renewal before it is resent to another node. The wait is shorter for a short
-/// lease.
-const RESEND_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+/// A lease is renewed after this part of its TTL. `leasehold lock` stops its command with a sixth of the TTL left, so a
+/// renewal after a third would not survive an outage of half the TTL.
+const RENEWALS_PER_TTL: u32 = 4;
+/// How long a renewal may take to commit before it is resent to another node. The time is shorter for a short lease.
+const COMMIT_TIMEOUT_MAX: Duration = Duration::from_secs(1);
+/// A node delays a routine renewal by up to 1 % of its TTL, and at most this long (RULES.md, M141).
+const NODE_DELAY_MAX: Duration = Duration::from_millis(300);
+/// A lease with less time left does not wait for the reconnect backoff, which lasts for up to a second.
+const URGENT_TIME_LEFT: Duration = Duration::from_secs(3);
 /// A renewal is not overdue within this many round trips, however short its TTL. Replacing the connection to a distant
 /// but healthy node would take longer, and could lose the lock.
 const OVERDUE_ROUND_TRIPS: u32 = 3;
@@ -94,9 +100,10 @@ impl Renewer {
         }
         table.last_key += 1;
         let key = table.last_key;
-        // The response that created the lease may have arrived late, so renew early if little TTL is left.
+        // The response that created the lease may have arrived late, so count the TTL that is already used.
         let (now, remaining) = (self.clock.now(), lease.deadline().since(self.clock.now()));
-        let renew_at = now.after((lease.ttl() / 3).min(remaining.saturating_sub(lease.ttl() / 3)));
+        let used = lease.ttl().saturating_sub(remaining);
+        let renew_at = now.after((lease.ttl() / RENEWALS_PER_TTL).saturating_sub(used));
         let wake_at = renew_at.min(lease.deadline());
         table.entries.insert(key, LeaseEntry { lease, renew_at, wake_at });
         table.wakeups.insert((wake_at, key));
@@ -140,7 +147,13 @@ impl Renewer {
     async fn renew(&self, endpoints: &Endpoints, batch: Vec<(u64, Arc<HeldLease>)>) {
         let shortest = batch.iter().map(|(_, lease)| lease.ttl()).min().unwrap_or_default();
         let longest = batch.iter().map(|(_, lease)| lease.ttl()).max().unwrap_or_default();
-        let Some(stream) = endpoints.pick_stream() else { return self.schedule_retry(&batch) };
+        let Some(stream) = endpoints.pick_stream() else {
+            let urgent_before = self.clock.now().after(URGENT_TIME_LEFT);
+            if batch.iter().any(|(_, lease)| lease.deadline() < urgent_before) {
+                endpoints.reconnect_now();
+            }
+            return self.schedule_retry(&batch);
+        };
         // Always send the TTL. Another client may have renewed the lease with a different one, but this client's
         // renewal schedule is based on its own.
         let leases = batch.iter().map(|(_, held)| renew_request(&held.id, ceil_millis(held.ttl()))).collect();
@@ -189,7 +202,7 @@ impl Renewer {
             } else if result.alive {
                 lease.record_force_release_count(result.forced);
                 lease.extend_deadline(sent.after(self.options.minus_drift(Duration::from_millis(result.ttl_ms))));
-                table.schedule_renewal(*key, sent.after(lease.ttl() / 3));
+                table.schedule_renewal(*key, sent.after(lease.ttl() / RENEWALS_PER_TTL));
             } else {
                 lease.mark_ended(result.reason());
                 table.remove(*key);
@@ -249,7 +262,7 @@ pub(crate) async fn run_renewer(
 }
 
 fn resend_timeout(ttl: Duration) -> Duration {
-    (ttl / 6).min(RESEND_TIMEOUT_MAX)
+    (ttl / 100).min(NODE_DELAY_MAX) + (ttl / 6).min(COMMIT_TIMEOUT_MAX)
 }
 
 /// Builds the renewal of one lease. If `ttl_ms` is 0, the lease keeps its current TTL.

@@ -10,6 +10,7 @@ mod exit_status;
 mod fake;
 mod grant_loss;
 mod guard;
+mod holder;
 mod liveness;
 mod session;
 mod shutdown;

@@ -50,12 +50,12 @@ async fn all_locks_of_client_share_default_session() {
 }
 
 #[tokio::test]
-async fn single_renewal_extends_all_locks_after_one_third_of_ttl() {
+async fn single_renewal_extends_all_locks_after_a_quarter_of_ttl() {
     let mut cluster = FakeCluster::start(1).await;
     let (clock, time) = ManualTime::with_clock();
     let client = Client::connect(ClientOptions { clock, ..cluster.options() }).await.unwrap();
     let guards = [cluster.acquire_guard(&client, "a", 1).await, cluster.acquire_guard(&client, "b", 2).await];
-    time.advance(Duration::from_millis(9_900));
+    time.advance(Duration::from_millis(7_400));
     // No renewal is due yet, so the next operation is the acquire.
     let early = tokio::spawn(client.lock("c").acquire());
     let call = cluster.next_call().await;

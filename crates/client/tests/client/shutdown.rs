@@ -15,7 +15,7 @@ use crate::support::FakeCluster;
 const SECOND: Duration = Duration::from_secs(1);
 /// Ten times the default TTL.
 const TEN_TTLS: Duration = Duration::from_secs(300);
-/// For tests in real time, which wait a third of it for a renewal.
+/// For tests in real time, which wait a quarter of it for a renewal.
 const SHORT_TTL: Duration = Duration::from_secs(3);
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use super::supervise::HeldLocks;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Prints a warning when half of the TTL has passed without a renewal, and a notice when renewals resume. A renewal is
-/// due after a third of the TTL. Never returns.
+/// due after a quarter of the TTL. Never returns.
 pub(super) async fn warn_on_stalled_renewal(held_locks: &HeldLocks<'_>) -> Infallible {
     let half = held_locks.ttl / 2;
     loop {

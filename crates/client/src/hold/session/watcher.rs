@@ -34,7 +34,7 @@ async fn watch_loop(inner: &Arc<ClientInner>, tracker: &GrantTracker) {
     let mut backoff = WATCH_BACKOFF_MIN;
     loop {
         let feed = ResumableWatch::new(inner.connection().clone(), tracker.namespace.clone(), target.clone(), None);
-        let mut feed = feed.until_disconnected();
+        let mut feed = feed.for_renewed_session();
         let error = loop {
             tokio::select! {
                 () = tracker.lease.recheck_notify.notified() => reconcile_grants(inner, tracker).await,

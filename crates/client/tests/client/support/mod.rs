@@ -7,7 +7,7 @@ mod status;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use leasehold_client::clock::{Clock, TimeSource};
@@ -51,9 +51,17 @@ struct FakeState {
     ping_errors: Mutex<BTreeMap<usize, v1::Error>>,
     /// The number of pings that all nodes have handled.
     ping_count: watch::Sender<usize>,
+    /// The number of operations of any kind that all nodes have received.
+    operation_count: AtomicUsize,
+    /// If `None`, the nodes report no role.
+    leader: Mutex<Option<usize>>,
 }
 
 impl FakeState {
+    fn is_leader(&self, node: usize) -> Option<bool> {
+        self.leader.lock().unwrap().map(|leader| leader == node)
+    }
+
     fn take_watch(&self) -> Option<ActiveWatch> {
         self.watches.lock().unwrap().pop_front()
     }
@@ -186,6 +194,14 @@ impl FakeCluster {
         self.state.ping_errors.lock().unwrap().insert(node, wire_error(code, reason));
     }
 
+    pub(crate) fn set_leader(&self, node: usize) {
+        *self.state.leader.lock().unwrap() = Some(node);
+    }
+
+    pub(crate) fn operation_count(&self) -> usize {
+        self.state.operation_count.load(Ordering::Relaxed)
+    }
+
     pub(crate) async fn wait_for_pings(&self, total: usize) {
         let mut count = self.state.ping_count.subscribe();
         timeout(TEST_TIMEOUT, count.wait_for(|count| *count >= total)).await.expect("no ping in time").unwrap();
@@ -303,10 +319,15 @@ impl ReceivedCall {
         self.reply_tx.same_channel(&other.reply_tx)
     }
 
+    pub(crate) fn stream(&self) -> ReplySender {
+        self.reply_tx.clone()
+    }
+
     pub(crate) async fn reply(self, answer: Answer) {
         let answers = vec![v1::Answer { id: self.id, answer: Some(answer) }];
+        let leader = self.state.is_leader(self.node);
         // The client may have disconnected.
-        let _ = self.reply_tx.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
+        let _ = self.reply_tx.send(Ok(v1::ConnectResponse { answers, leader })).await;
     }
 
     pub(crate) async fn fail(self, code: tonic::Code, reason: &str) {

@@ -84,6 +84,7 @@ impl FakeNode {
         tokio::spawn(async move {
             while let Ok(Some(frame)) = frames.message().await {
                 for v1::Operation { id, operation, timeout_ms } in frame.operations {
+                    state.operation_count.fetch_add(1, Ordering::Relaxed);
                     if muted.load(Ordering::Relaxed) {
                         continue;
                     }
@@ -91,7 +92,7 @@ impl FakeNode {
                         let answer = state.ping_errors.lock().unwrap().get(&node).cloned().map(Answer::Error);
                         state.ping_count.send_modify(|count| *count += 1);
                         let answers = vec![v1::Answer { id, answer }];
-                        let _ = reply_tx.send(Ok(v1::ConnectResponse { answers, leader: None })).await;
+                        let _ = reply_tx.send(Ok(v1::ConnectResponse { answers, leader: state.is_leader(node) })).await;
                         continue;
                     };
                     let (access_token, reply_tx, state) = (access_token.clone(), reply_tx.clone(), state.clone());
