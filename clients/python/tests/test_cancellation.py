@@ -347,10 +347,11 @@ class LossTest(FakeTest):
                     lock.release_in_background()
 
         entered = asyncio.Event()
-        asyncio.create_task(work())
+        task = asyncio.create_task(work())
         await entered.wait()
         await run_pending_callbacks()
         with self.assertLogs("asyncio"):
+            del task  # Not earlier, or an automatic collection could log before this block.
             gc.collect()
         self.assertTrue(await self.is_free())
 
