@@ -24,10 +24,11 @@ def is_listening(address: Address) -> bool:
 
 
 class Servers:
-    """The servers are killed when `cleanup` closes."""
+    """The servers are killed when `cleanup` closes. If `secure`, Leasehold uses TLS and tokens, and etcd uses TLS."""
 
-    def __init__(self, cleanup: AsyncExitStack, directory: Path) -> None:
-        self._cleanup, self._directory = cleanup, directory
+    def __init__(self, cleanup: AsyncExitStack, directory: Path, secure: bool = False) -> None:
+        self._cleanup, self._directory, self._secure = cleanup, directory, secure
+        self._etcd: list[Node] = []
         self._addresses: dict[str, list[Address]] = {}
         self.clusters: dict[str, Cluster] = {}
         # Each node's process and log, by server.
@@ -45,6 +46,8 @@ class Servers:
     async def addresses(self, system: str) -> list[str]:
         """Returns the addresses that a client of this system is configured with."""
         server = SYSTEMS[system].server
+        if server == "etcd":
+            return [f"https://{node.grpc}" if self._secure else str(node.http) for node in self._etcd]
         if server not in self.clusters:
             return list(map(str, self._addresses[server]))
         nodes, leader = self.clusters[server].nodes, await self.clusters[server].leader()
@@ -56,15 +59,35 @@ class Servers:
         # A follower comes first, so the client has to find the leader.
         return [str(node.http) for node in nodes[follower:] + nodes[:follower]]
 
-    def check(self) -> None:
+    async def credentials(self, server: str) -> dict[str, str]:
+        """Returns the environment variables that a client of this server needs."""
+        if not self._secure or server not in self.clusters:
+            return {}
+        cluster = self.clusters[server]
+        token = await cluster.cli("access", "grant", "benchmark", "--namespace", "default")
+        return {"LEASEHOLD_TLS_CA": str(cluster.ca), "LEASEHOLD_TOKEN": token}
+
+    async def leader(self, server: str) -> Node:
+        if server in self.clusters:
+            return await self.clusters[server].leader()
+        leaders: list[Node] = []
+
+        async def is_known() -> bool:
+            leaders.extend([node for node in self._etcd if (await node.metrics()).get("etcd_server_is_leader") == "1"])
+            return bool(leaders)
+
+        await until(f"{server} has a leader", is_known, 0.1)
+        return leaders[0]
+
+    def check(self, ignored: asyncio.subprocess.Process | None = None) -> None:
         """Fails if a server has exited: figures from two nodes must not pass for those from three."""
         for server, nodes in self._nodes.items():
             for process, log in nodes:
-                if process.returncode is not None:
+                if process.returncode is not None and process is not ignored:
                     raise Failure(f"{server} exited with status {process.returncode}:\n{log.read_text()[-2000:]}")
 
     async def _start_leasehold(self, server: str, binary: str) -> None:
-        self.clusters[server] = cluster = Cluster(Path(binary), self._directory / server, secure=False)
+        self.clusters[server] = cluster = Cluster(Path(binary), self._directory / server, secure=self._secure)
         await cluster.start(len(NODES), self._cleanup, redis=True, default_timeouts=True)
         self._nodes[server] = [(node.process, node.log) for node in cluster.nodes]
 
@@ -87,11 +110,10 @@ class Servers:
 
     async def _start_etcd(self, server: str, binary: str) -> None:
         (directory := self._directory / server).mkdir()
-        ports = [reserve_addresses(2) for _ in NODES]
-        nodes = [Node(number, directory, client, peer, client) for number, (client, peer) in enumerate(ports)]
-        self._addresses[server] = [node.http for node in nodes]
+        ports = [reserve_addresses(3) for _ in NODES]
+        self._etcd = nodes = [Node(number, directory, grpc, peer, http) for number, (grpc, peer, http) in enumerate(ports)]
         for node in nodes:
-            node.command = etcd_command(binary, node, nodes)
+            node.command = etcd_command(binary, node, nodes, self._secure)
             await node.start(self._cleanup)
         self._nodes[server] = [(node.process, node.log) for node in nodes]
 

@@ -48,7 +48,7 @@ func (c *client) get() *leasehold.Locks {
 	return c.locks
 }
 
-// handle is an acquire and its lock, a read, a watch, or a load.
+// handle is an acquire and its lock, a read, a watch, a load, or a fleet.
 type handle struct {
 	name      string
 	ctx       context.Context
@@ -134,6 +134,8 @@ func (h *handle) execute(c *client, command string, words []string) {
 		go h.watch(c.get(), command, decode(words[0]))
 	case "load":
 		go h.load(words)
+	case "fleet":
+		h.fleet(words)
 	case "count":
 		report(h.name, "cycles", fmt.Sprint(h.cycles.Load(), time.Since(epoch).Nanoseconds()))
 	case "latency":
