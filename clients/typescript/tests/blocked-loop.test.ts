@@ -1,9 +1,7 @@
 // Tests for the locks of a program whose event loop is blocked, in Node.js and in Deno.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
 import { rmSync, writeFileSync } from "node:fs";
-import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { join } from "node:path";
 import { type TestContext, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -12,7 +10,7 @@ import { Locks } from "../src/index.js";
 import { BlockedHolder, PROGRAM, TTL_MS } from "./blocked-holder.js";
 import type { Plan } from "./blocking-program.js";
 import { DENO, NEEDS_DENO } from "./deno.js";
-import { CLIENT_URL, NEEDS_NODE, type RealNode, startRealNode } from "./real-node.js";
+import { CLIENT_URL, NEEDS_NODE, type RealNode, startProxy, startRealNode } from "./real-node.js";
 import { startSecureNode } from "./secure-node.js";
 import { temporaryDirectory, until } from "./steps.js";
 
@@ -63,23 +61,6 @@ async function lastEnding({ node }: Setup, { name }: BlockedHolder): Promise<[st
   const response = await fetch(`http://${node.address}/v1/history`, { method: "POST", headers, body: JSON.stringify({ name }) });
   const { entries } = (await response.json()) as { entries: { reason: string; exit_status?: number }[] };
   return [entries[0]?.reason, entries[0]?.exit_status];
-}
-
-/** Forwards connections to a node until it is cut. */
-async function startProxy(context: TestContext, { node }: Setup) {
-  const sockets: Socket[] = [];
-  const server = createServer((client) => {
-    const upstream = connect(Number(node.address.split(":")[1]), "127.0.0.1");
-    for (const socket of [client, upstream]) sockets.push(socket.on("error", () => {}));
-    client.pipe(upstream).pipe(client);
-  });
-  await once(server.listen(0, "127.0.0.1"), "listening");
-  const cut = () => {
-    server.close();
-    for (const socket of sockets) socket.destroy();
-  };
-  context.after(cut);
-  return { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, connectionCount: () => sockets.length / 2, cut };
 }
 
 const CASES: Record<string, (context: TestContext, setup: Setup) => Promise<void>> = {
@@ -150,7 +131,7 @@ const CASES: Record<string, (context: TestContext, setup: Setup) => Promise<void
   },
 
   async "fails over, and names the failure once no node is left"(context, setup) {
-    const proxies = [await startProxy(context, setup), await startProxy(context, setup)] as const;
+    const proxies = [await startProxy(context, setup.node), await startProxy(context, setup.node)] as const;
     const holder = await hold(context, setup, {}, { LEASEHOLD_HTTP: proxies.map(({ address }) => address).join() });
     const countsAtGrant = proxies.map((proxy) => proxy.connectionCount());
     const findUsed = () => proxies.find((proxy, index) => proxy.connectionCount() !== countsAtGrant[index]);

@@ -5,7 +5,7 @@ import { randomInt } from "node:crypto";
 import { once } from "node:events";
 import { existsSync } from "node:fs";
 import { createServer, type RequestListener } from "node:http";
-import type { AddressInfo } from "node:net";
+import { type AddressInfo, connect, createServer as createTcpServer, type Socket } from "node:net";
 import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import type { TestContext } from "node:test";
@@ -63,6 +63,23 @@ export async function startRealNode(): Promise<RealNode> {
       },
     };
   }
+}
+
+/** Forwards connections to a node until it is cut. */
+export async function startProxy(context: TestContext, node: RealNode) {
+  const sockets: Socket[] = [];
+  const server = createTcpServer((client) => {
+    const upstream = connect(Number(node.address.split(":")[1]), "127.0.0.1");
+    for (const socket of [client, upstream]) sockets.push(socket.on("error", () => {}));
+    client.pipe(upstream).pipe(client);
+  });
+  await once(server.listen(0, "127.0.0.1"), "listening");
+  const cut = () => {
+    server.close();
+    for (const socket of sockets) socket.destroy();
+  };
+  context.after(cut);
+  return { address: `127.0.0.1:${(server.address() as AddressInfo).port}`, connectionCount: () => sockets.length / 2, cut };
 }
 
 /** Serves HTTP on a free port until the test ends. */

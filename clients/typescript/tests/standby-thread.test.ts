@@ -16,7 +16,7 @@ import { resolveSettings } from "../src/settings.js";
 import { StandbyClient } from "../src/standby/client.js";
 import { StandbyLink } from "../src/standby/link.js";
 import { BlockedHolder, PROGRAM, TTL_MS } from "./blocked-holder.js";
-import { CLIENT_URL, NEEDS_NODE, startRealNode } from "./real-node.js";
+import { CLIENT_URL, NEEDS_NODE, startProxy, startRealNode } from "./real-node.js";
 import { startSecureNode } from "./secure-node.js";
 import { temporaryDirectory, until } from "./steps.js";
 
@@ -55,6 +55,26 @@ test("the standby thread", { ...NEEDS_NODE, concurrency: 4 }, async (parent) => 
     assert.deepEqual(warnings, []);
     await requireKept(await hold(context, outfile));
   };
+  /** Acquires a lock that only the standby thread renews. */
+  const holdWithoutEventLoop = async (lock: string, nodes: string) => {
+    const [clock, settings] = [new Clock(), resolveSettings({ nodes })];
+    const hold = new Hold({ fields: { id: crypto.randomUUID(), lock }, ttlMs: 2 * TTL_MS, shouldWait: false }, clock.now());
+    const request = hold.next(clock.now()) ?? assert.fail("no request");
+    const headers = { "content-type": "application/json" };
+    const response = await fetch(`http://${node.address}/v1/hold`, { method: "POST", headers, body: request.body });
+    hold.onResponse(request, { status: response.status, body: parseFields(await response.text()) }, clock.now());
+    const link = new StandbyLink(hold, new StandbyClient(settings, Transport.create(settings, clock)));
+    const untilTakenOver = async (timerMs: number) => {
+      const before = hold.state;
+      assert(before.kind === "held");
+      link.publish(before, clock.now(), clock.now() + timerMs);
+      await until("the deadline is extended", () => {
+        link.receive(clock.now());
+        return hold.state.kind === "held" && hold.state.deadline > before.deadline;
+      });
+    };
+    return { hold, link, untilTakenOver };
+  };
 
   const cases: Record<string, (context: TestContext) => Promise<void>> = {
     "runs in a minified ES module bundle": (context) => runBundle(context, "esm"),
@@ -89,20 +109,19 @@ test("the standby thread", { ...NEEDS_NODE, concurrency: 4 }, async (parent) => 
     },
 
     async "renews a lock whose timer is not late, once half of its lease has passed"() {
-      const [clock, settings] = [new Clock(), resolveSettings({ nodes: node.address })];
-      const hold = new Hold({ fields: { id: crypto.randomUUID(), lock: "starved" }, ttlMs: 2 * TTL_MS, shouldWait: false }, clock.now());
-      const request = hold.next(clock.now()) ?? assert.fail("no request");
-      const headers = { "content-type": "application/json" };
-      const response = await fetch(`http://${node.address}/v1/hold`, { method: "POST", headers, body: request.body });
-      hold.onResponse(request, { status: response.status, body: parseFields(await response.text()) }, clock.now());
-      const granted = hold.state;
-      assert(granted.kind === "held");
-      const link = new StandbyLink(hold, new StandbyClient(settings, Transport.create(settings, clock)));
-      link.publish(granted, clock.now(), clock.now() + 3_600_000);
-      await until("the deadline is extended", () => {
-        link.receive(clock.now());
-        return hold.state.kind === "held" && hold.state.deadline > granted.deadline;
-      });
+      const { link, untilTakenOver } = await holdWithoutEventLoop("starved", node.address);
+      await untilTakenOver(3_600_000);
+      link.end();
+    },
+
+    async "closes the connection of its loss poll when the event loop renews again"(context) {
+      const proxy = await startProxy(context, node);
+      const { hold, link, untilTakenOver } = await holdWithoutEventLoop("resumed", proxy.address);
+      await untilTakenOver(0);
+      const connectionCount = proxy.connectionCount();
+      hold.confirmationCount += 1;
+      await untilTakenOver(0);
+      await until("the thread has connected again", () => proxy.connectionCount() > connectionCount);
       link.end();
     },
 

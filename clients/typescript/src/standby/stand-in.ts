@@ -1,4 +1,5 @@
 import { NEVER } from "../common/clock.js";
+import type { Transport } from "../connection/transport.js";
 import { type HeldState, Hold } from "../hold/hold.js";
 import { type Peer, Renewer, type RenewerContext } from "../hold/renewer.js";
 import type { Mailbox, Order, Report } from "./mailbox.js";
@@ -17,6 +18,7 @@ export class StandIn implements Peer {
   readonly #mailbox: Mailbox;
   readonly #orderVersion: number;
   readonly #clock: SharedClock;
+  readonly #transport: Transport;
   readonly #renewUntil: number;
   readonly #hold: Hold;
   readonly #renewer: Renewer;
@@ -26,6 +28,7 @@ export class StandIn implements Peer {
     this.#mailbox = mailbox;
     this.#orderVersion = orderVersion;
     this.#clock = context.sharedClock;
+    this.#transport = context.transport;
     this.#renewUntil = renewUntil === null ? NEVER : this.#clock.toLocal(renewUntil);
     const now = context.clock.now();
     // This hold has no maximum. A reported deadline that was cut to it and then rounded down would look like an expiry.
@@ -55,6 +58,8 @@ export class StandIn implements Peer {
   }
 
   end(): void {
+    // The lock may stay held, and a node keeps a loss poll until its WebSocket closes. Every takeover would otherwise leave one behind.
+    this.#transport.disconnect();
     const { spec, state } = this.#hold;
     // The application's thread decides on an expiry by the clock, because it may have renewed the hold itself.
     if (state.kind !== "lost" || this.#hold.hasMissedDeadline) return;
