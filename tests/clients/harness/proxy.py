@@ -1,7 +1,7 @@
 """A proxy in front of one node, which records requests and injects faults.
 
 It parses plaintext HTTP and WebSocket, and forwards them over TLS if the node requires that. A client's TLS or gRPC is relayed as bytes,
-and then only `delay_s`, `hung`, `Connection.is_hung`, `drops_responses`, `responses_allowed` and `cut` apply to them.
+and then only `delay_s`, `hung`, `Connection.is_hung`, `drops_bytes`, `drops_responses`, `responses_allowed` and `cut` apply to them.
 
 The faults of a local cluster cannot replace it: they affect whole nodes, and a scenario needs single requests and connections.
 """
@@ -16,7 +16,7 @@ import struct
 import time
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, NoReturn
 
 from launcher.cluster import Node
 
@@ -51,8 +51,16 @@ class Request:
         return str(first["name"] if isinstance(first, dict) else first)
 
     @property
+    def is_renewal(self) -> bool:
+        return self.call == "hold" and "token" in self.body
+
+    @property
+    def is_loss_poll(self) -> bool:
+        return self.call == "await-loss"
+
+    @property
     def is_open_long_poll(self) -> bool:
-        return self.connection.is_open and not self.is_answered and bool(self.body.get("wait_ms"))
+        return self.connection.is_open and not self.is_answered and (self.is_loss_poll or bool(self.body.get("wait_ms")))
 
 
 @dataclass
@@ -80,12 +88,14 @@ class Proxy:
         # Faults, which may change at any time.
         self.delay_s = 0.0
         self.hung = False
+        # Drops what the client sends, if the protocol is not parsed.
+        self.drops_bytes = False
         self.drops_responses = False
         # While it is clear, responses are withheld.
         self.responses_allowed = asyncio.Event()
         self.responses_allowed.set()
-        self.drops_releases = False
-        self.drops_pings = False
+        # The requests and pings that reach neither the node nor `intercept`.
+        self.drops: Callable[[Request], bool] = lambda request: False
         self.intercept: Callable[[Request], Reply | None] = lambda request: None
         # Sent in response to every request, in place of the node's response.
         self.error: bytes | None = None
@@ -127,6 +137,12 @@ class Proxy:
 
     def holds(self, lock: str) -> list[Request]:
         return [request for request in self.requests if request.call == "hold" and request.lock == lock]
+
+    def renewals(self, lock: str) -> list[Request]:
+        return [request for request in self.holds(lock) if request.is_renewal]
+
+    def loss_polls(self, token: int) -> list[Request]:
+        return [request for request in self.requests if request.is_loss_poll and request.body["token"] == str(token)]
 
     def releases(self) -> list[Request]:
         return [request for request in self.requests if request.call == "release"]
@@ -199,19 +215,18 @@ class Proxy:
 
     def _record(self, request: Request) -> bool:
         """Returns whether the request is forwarded."""
-        is_hung = self.hung or request.connection.is_hung
         if request.call == "ping":
             request.connection.pings += 1
-            return not is_hung and not self.drops_pings
-        self.requests.append(request)
-        self.traffic += 1
-        return not is_hung and not (self.drops_releases and request.call == "release")
+        else:
+            self.requests.append(request)
+            self.traffic += 1
+        return not (self.hung or request.connection.is_hung or self.drops(request))
 
     async def _exchange(self, connection: Connection, reader: asyncio.StreamReader, head: Head, body: bytes) -> bool:
         """Handles one HTTP request. Returns whether the connection stays open."""
         path = head.word(1)
         call = path[len(self.prefix + "/v1/") :]
-        if not path.startswith(self.prefix + "/v1/") or not call.isalpha():
+        if not path.startswith(self.prefix + "/v1/") or not call.replace("-", "").isalpha():
             self.violations.append(f"unexpected path {path!r}")
             await self._send(connection, wire.response(404, b"no such route", b"text/plain"))
             return True
@@ -235,7 +250,9 @@ class Proxy:
         node_reader, node_writer = await asyncio.open_connection(*self.node.http, ssl=self.node.tls)
         with contextlib.closing(node_writer):
             node_writer.write(head.raw.replace(path.encode(), f"/v1/{call}".encode(), 1) + body)
-            reply, reply_body = await wire.read_http(node_reader)
+            response = wire.read_http(node_reader)
+            # A loss poll has no timeout, so the client ends it by closing the connection.
+            reply, reply_body = await (_race(response, _raise_on_close(reader)) if request.is_loss_poll else response)
             if reply.word(1) == "101":
                 connection.is_websocket = True
                 await _race(self._client_frames(connection, reader, node_writer), self._node_frames(connection, node_reader, reply))
@@ -302,7 +319,7 @@ class Proxy:
             data = start
             while data:
                 self.traffic += 1
-                if not (self.hung or connection.is_hung):
+                if not (self.hung or connection.is_hung or self.drops_bytes):
                     node_writer.write(data)
                 data = await reader.read(65536)
 
@@ -316,11 +333,16 @@ class Proxy:
             await _race(to_node(), to_client())
 
 
-async def _race(*work: Awaitable[None]) -> None:
+async def _raise_on_close(reader: asyncio.StreamReader) -> NoReturn:
+    await reader.read()
+    raise ConnectionResetError
+
+
+async def _race[T](*work: Awaitable[T]) -> T:
     tasks = [asyncio.ensure_future(one) for one in work]
     try:
         done, _ = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
-        done.pop().result()
+        return done.pop().result()
     finally:
         for task in tasks:
             task.cancel()

@@ -14,7 +14,7 @@ from .steps import one_node, until_connected
 
 async def _release_into_a_fault(trial: Trial, proxy: Proxy, hold: Handle) -> None:
     """The release does not reach the node before `_repair`. With gRPC, nothing else does either."""
-    proxy.drops_releases, proxy.hung = True, not trial.uses_http
+    proxy.drops, proxy.hung = lambda request: request.call == "release", not trial.uses_http
     releases, traffic = len(proxy.releases()), proxy.traffic
     await hold.release_in_background()
     await until("the release is sent", lambda: len(proxy.releases()) > releases if trial.uses_http else proxy.traffic > traffic, 0.005)
@@ -22,7 +22,7 @@ async def _release_into_a_fault(trial: Trial, proxy: Proxy, hold: Handle) -> Non
 
 def _repair(proxy: Proxy) -> None:
     proxy.cut()
-    proxy.drops_releases = proxy.hung = False
+    proxy.drops, proxy.hung = lambda request: False, False
 
 
 async def ordered(trial: Trial, plain: bool) -> None:

@@ -9,10 +9,10 @@ import itertools
 from harness import wire
 from harness.checks import require, until
 from harness.driver import Handle
-from harness.trial import ALL, ALL_APIS, HTTP, Scenario, Trial
+from harness.trial import ALL, ALL_APIS, Scenario, Trial
 from harness.wire import Frame
 
-from .steps import one_node, require_held, until_connected, until_long_poll
+from .steps import one_node, open_loss_poll, require_held, until_connected, until_long_poll
 
 
 async def idle_connection(trial: Trial) -> None:
@@ -55,7 +55,8 @@ async def cut_connection(trial: Trial) -> None:
     """A holder keeps its lock, and a waiter its queue position, however the connection ends."""
     cluster, proxy, driver = await one_node(trial)
     await until_connected(trial, driver, proxy)
-    holder = await driver.acquire(trial.unique("held"))
+    # After each cut, the loss poll waits for the next renewal.
+    holder = await driver.acquire(trial.unique("held"), ttl_ms=15_000)
     lock = trial.unique("queued")
     blocker = await cluster.hold(lock)
     waiter = driver.start(lock)
@@ -74,7 +75,7 @@ async def cut_connection(trial: Trial) -> None:
         trial.step(name)
         proxy.cut(last_bytes)
         if trial.uses_http:
-            await until_long_poll(proxy, holder.lock)
+            await open_loss_poll([proxy], holder)
             await until_long_poll(proxy, lock)
         await until_connected(trial, driver, proxy)
     await cluster.release(blocker)
@@ -97,17 +98,6 @@ async def cut_before_grant(trial: Trial) -> None:
     proxy.drops_responses = False
     await waiter.held()
     require([waiter.token] == granted, "the client did not recover the grant that it missed")
-
-
-async def pushed_loss(trial: Trial) -> None:
-    """No renewal is due during this scenario, so only the node can make the client notice the loss."""
-    cluster, proxy, driver = await one_node(trial)
-    await until_connected(trial, driver, proxy)
-    hold = await driver.acquire(trial.unique("forced"))
-    await until_long_poll(proxy, hold.lock)
-    await cluster.force_release(hold.lock, hold.token)
-    await hold.expect("lost", containing="stuck job")
-    await hold.check("invalid")
 
 
 async def fragments_and_pings(trial: Trial) -> None:
@@ -170,7 +160,6 @@ SCENARIOS = [
     Scenario("many-holds", many_holds, ALL_APIS),
     Scenario("cut-connection", cut_connection, ALL),
     Scenario("cut-before-grant", cut_before_grant, ALL),
-    Scenario("pushed-loss", pushed_loss, (*HTTP, "asyncio")),
     Scenario("fragments-and-pings", fragments_and_pings),
     Scenario("invalid-frames", invalid_frames),
 ]

@@ -117,7 +117,7 @@ async def token_file_unreadable_during_hold(trial: Trial) -> None:
         trial.step(name)
         _replace(file, INVALID_FILES[name])
         rejections = [node_error(401, "TOKEN_UNKNOWN")]
-        proxy.intercept = lambda request: rejections.pop() if rejections and "token" in request.body else None
+        proxy.intercept = lambda request: rejections.pop() if rejections and request.is_renewal else None
         await until("a renewal is rejected", lambda: not rejections)
         renewals = len(proxy.holds(hold.lock))
         await until("the renewal is repeated", lambda: len(proxy.holds(hold.lock)) > renewals)

@@ -72,8 +72,8 @@ async def retry_after(trial: Trial) -> None:
     """A proxy's Retry-After delays new acquires and reads, but neither renewals nor releases."""
     _, proxy, driver = await one_node(trial)
     proxy.refuse_upgrades()
-    # The long polls of this TTL are shorter than the delay.
-    hold, lock = await driver.acquire(trial.unique("held"), ttl_ms=18_000), trial.unique("limited")
+    # Two renewals of this TTL fit into the delay.
+    hold, lock = await driver.acquire(trial.unique("held"), ttl_ms=9000), trial.unique("limited")
     limited: list[float] = []
     early: list[Request] = []
 
@@ -87,12 +87,12 @@ async def retry_after(trial: Trial) -> None:
 
     proxy.intercept = limit
     first = driver.start(lock)
-    await until("the lock is renewed during the delay", lambda: early)
+    await until("the lock is renewed during the delay", lambda: any(request.is_renewal for request in early))
     second, read = driver.start(trial.unique("new")), driver.command("get", lock)
     await hold.release("ok")
     for delayed, result in (first, "held"), (second, "held"), (read, "result"):
         await delayed.expect(result)
-    calls = {request.call if request.call != "hold" or "token" not in request.body else "renewal" for request in early}
+    calls = {"renewal" if request.is_renewal else request.call for request in early if not request.is_loss_poll}
     require(calls == {"renewal", "release"}, f"sent during the delay: {calls}")
 
 

@@ -63,7 +63,7 @@ async def response_framings(trial: Trial) -> None:
             proxy.framing = framing
             lock, releases = trial.unique("größe"), len(proxy.releases())
             await driver.cycle(lock)
-            acquires = [request for request in proxy.holds(lock) if "token" not in request.body]
+            acquires = [request for request in proxy.holds(lock) if not request.is_renewal]
             require(len(acquires) == 1 and len(proxy.releases()) == releases + 1, "the client repeated a request that was answered")
 
 
@@ -91,7 +91,7 @@ async def many_renewals(trial: Trial) -> None:
     _, proxy, driver = await one_node(trial)
     proxy.refuse_upgrades()
     holds = await asyncio.gather(*(driver.acquire(trial.unique("kept"), ttl_ms=30_000) for _ in range(105)))
-    await until("every lock is renewed", lambda: len({one.body["id"] for one in proxy.requests if "token" in one.body}) == len(holds))
+    await until("every lock is renewed", lambda: len({one.body["id"] for one in proxy.requests if one.is_renewal}) == len(holds))
     require(sum(request.is_open_long_poll for request in proxy.requests) <= 100, "more than 100 long polls are open")
 
 

@@ -9,7 +9,7 @@ from harness.addresses import private_ips
 from harness.checks import require, until
 from harness.cluster import LONG_TTL_MS, Cluster
 from harness.driver import Driver, Handle
-from harness.proxy import Proxy
+from harness.proxy import Proxy, Request
 from harness.trial import Trial
 from launcher.cluster import Node
 
@@ -44,13 +44,13 @@ async def three_addresses(trial: Trial) -> tuple[Cluster, list[Proxy], Driver]:
     return cluster, proxies, await trial.driver(nodes)
 
 
-async def until_connected(trial: Trial, driver: Driver, proxy: Proxy) -> None:
+async def until_connected(trial: Trial, driver: Driver, *proxies: Proxy) -> None:
     """Acquires and releases locks until the client uses a WebSocket, or once for gRPC."""
 
     async def is_connected() -> bool:
         lock = trial.unique("connect")
         await driver.cycle(lock)
-        return not trial.uses_http or all(request.connection.is_websocket for request in proxy.holds(lock))
+        return not trial.uses_http or all(request.connection.is_websocket for proxy in proxies for request in proxy.holds(lock))
 
     await until("the client uses a WebSocket", is_connected, 0.5)
 
@@ -59,24 +59,44 @@ async def until_long_poll(proxy: Proxy, lock: str) -> None:
     await until(f"a long poll for {lock} is open", lambda: any(request.is_open_long_poll for request in proxy.holds(lock)))
 
 
+async def open_loss_poll(proxies: list[Proxy], hold: Handle) -> Request:
+    def open_polls() -> list[Request]:
+        return [poll for proxy in proxies for poll in proxy.loss_polls(hold.token) if poll.is_open_long_poll]
+
+    await until(f"a loss poll for {hold.lock} is open", open_polls)
+    return open_polls()[-1]
+
+
+async def busiest_proxy(trial: Trial, proxies: list[Proxy], driver: Driver) -> Proxy:
+    """Returns the proxy through which the client acquires a few more locks. It also works for gRPC, whose requests are not parsed."""
+    before = {proxy: proxy.traffic for proxy in proxies}
+    for _ in range(5):
+        await driver.acquire(trial.unique("probe"))
+    return max(proxies, key=lambda proxy: proxy.traffic - before[proxy])
+
+
 async def require_held(cluster: Cluster, hold: Handle) -> None:
     await hold.check()
     require(await cluster.tokens(hold.lock) == [hold.token], f"the cluster no longer has the grant of {hold.handle}")
 
 
+async def held_ms(cluster: Cluster, hold: Handle) -> int:
+    await require_held(cluster, hold)
+    return int((await cluster.call("lock", name=hold.lock))["holders"][0]["held_ms"])
+
+
+async def until_held_for(cluster: Cluster, hold: Handle, duration_ms: int) -> None:
+    """Checks that the lock is held until that long after its grant."""
+
+    async def has_lasted() -> bool:
+        return await held_ms(cluster, hold) > duration_ms
+
+    await until(f"{hold.lock} has been held for {duration_ms} ms", has_lasted, 0.5)
+
+
 async def require_renewed(cluster: Cluster, hold: Handle, ttl_ms: int) -> None:
     """Checks that the lock outlives its TTL."""
-
-    async def held_ms() -> int:
-        await require_held(cluster, hold)
-        return int((await cluster.call("lock", name=hold.lock))["holders"][0]["held_ms"])
-
-    expiry_ms = await held_ms() + ttl_ms
-
-    async def is_renewed() -> bool:
-        return await held_ms() > expiry_ms
-
-    await until("the lock has outlasted its TTL", is_renewed, 0.5)
+    await until_held_for(cluster, hold, await held_ms(cluster, hold) + ttl_ms)
 
 
 async def until_free(cluster: Cluster, lock: str) -> None:

@@ -35,12 +35,12 @@ async def timeout_awaits_cancellation(trial: Trial) -> None:
     lock = trial.unique("taken")
     await cluster.hold(lock)
     await until_connected(trial, driver, proxy)
-    proxy.drops_releases = True
+    proxy.drops = lambda request: request.call == "release"
     start = time.monotonic()
     await driver.start(lock, wait=100).expect("busy")
     # Every client waits at least 250 ms for a confirmation. A slow machine only adds to that.
     require(time.monotonic() - start > 0.3, "the timeout was reported without a wait for its cancellation")
-    proxy.drops_releases = False
+    proxy.drops = lambda request: False
     await cluster.until_queued(lock, 0)
 
 
