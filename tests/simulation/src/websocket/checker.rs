@@ -8,11 +8,14 @@
 //! - the hold is not lost.
 //!
 //! Each token belongs to one hold, and is greater than the tokens that were known when that hold began.
+//!
+//! A loss poll reports `lost` only once the log has ended the grant.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use leasehold_state_machine::{FencingToken, TokenView};
 use leasehold_testkit::clock::Moment;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
@@ -28,8 +31,16 @@ pub enum WebSocketEvent {
     GrantedInFirstLongPoll,
     /// Any other grant.
     Granted,
-    /// A confirmed renewal.
+    /// A confirmed renewal that was a long poll.
     Renewed,
+    /// A renewal after a quarter of the TTL, confirmed by the leader. A node may delay it for others (M141).
+    RenewedAtLeader,
+    /// The same, confirmed by a follower.
+    RenewedAtFollower,
+    /// A loss poll reported a release.
+    PolledRelease,
+    /// A loss poll reported any other end.
+    PolledLoss,
     /// A hold was left to expire.
     Abandoned,
     /// A client dropped its connection.
@@ -46,6 +57,7 @@ struct HoldGuarantee {
     /// The fencing token, and when the client first received it.
     grant: Option<(u64, Moment)>,
     guaranteed_until: Moment,
+    is_releasing: bool,
 }
 
 #[derive(Default)]
@@ -79,7 +91,8 @@ impl HoldChecker {
 
     pub(super) fn record_started(&self, id: &str, lock: &str) {
         let (lock, now) = (lock.to_owned(), Moment::now());
-        let hold = HoldGuarantee { lock, began_at: now, queued_since: now, grant: None, guaranteed_until: Moment(0) };
+        let (grant, guaranteed_until, is_releasing) = (None, Moment(0), false);
+        let hold = HoldGuarantee { lock, began_at: now, queued_since: now, grant, guaranteed_until, is_releasing };
         self.holds.lock().by_id.insert(id.to_owned(), hold);
     }
 
@@ -113,14 +126,52 @@ impl HoldChecker {
 
     pub(super) fn record_lost(&self, id: &str, reason: &str) {
         self.update_hold(id, |hold, now| {
-            (now < hold.guaranteed_until || reason == "released").then_some("a hold was lost before the promised time")
+            let is_early = now < hold.guaranteed_until || (reason == "released" && !hold.is_releasing);
+            is_early.then_some("a hold was lost before the promised time")
         });
+    }
+
+    /// Returns whether a node is running, and has the hold's grant in its state.
+    pub(super) fn node_has_grant(&self, node: u64, id: &str) -> bool {
+        let holds = self.holds.lock();
+        let HoldGuarantee { lock, grant, .. } = &holds.by_id[id];
+        self.monitor.node(node).zip(*grant).is_some_and(|(node, (token, _))| {
+            matches!(node.state().check_token("default", lock, FencingToken(token)), TokenView::Current { .. })
+        })
+    }
+
+    pub(super) fn record_polled_loss(&self, id: &str, node: u64, response: &Value) {
+        let (Some("lost"), Some(reason)) = (response["state"].as_str(), response["reason"].as_str()) else {
+            return self.record_violation(format_args!("the loss poll of {id} returned {response}"));
+        };
+        self.record_lost(id, reason);
+        self.record_event(if reason == "released" {
+            WebSocketEvent::PolledRelease
+        } else {
+            WebSocketEvent::PolledLoss
+        });
+        let newest = Some(self.monitor.highest_applied_index());
+        let mut nodes = self.monitor.leaders().into_iter().chain([node]);
+        if nodes.any(|node| self.monitor.applied_index(node) == newest && self.node_has_grant(node, id)) {
+            self.record_violation(format_args!(
+                "node {node} reported {response} to the loss poll of {id}, which is held"
+            ));
+        }
+    }
+
+    pub(super) fn record_unreported_end(&self, id: &str, node: u64) {
+        self.record_violation(format_args!("node {node} applied the end of {id}, but left its loss poll open"));
+    }
+
+    pub(super) fn record_routine_renewal(&self, node: u64) {
+        let is_leader = self.monitor.leaders().contains(&node);
+        self.record_event(if is_leader { WebSocketEvent::RenewedAtLeader } else { WebSocketEvent::RenewedAtFollower });
     }
 
     /// Call this before the first release request is sent.
     pub(super) fn record_releasing(&self, id: &str) {
         self.update_hold(id, |hold, now| {
-            hold.guaranteed_until = hold.guaranteed_until.min(now);
+            (hold.guaranteed_until, hold.is_releasing) = (hold.guaranteed_until.min(now), true);
             None
         });
     }
@@ -162,7 +213,14 @@ mod tests {
 
     fn sample_guarantee(began_at: u64, grant: Option<(u64, u64)>, until: u64) -> HoldGuarantee {
         let (began_at, grant) = (Moment(began_at), grant.map(|(token, at)| (token, Moment(at))));
-        HoldGuarantee { lock: "a".to_owned(), began_at, queued_since: began_at, grant, guaranteed_until: Moment(until) }
+        HoldGuarantee {
+            lock: "a".to_owned(),
+            began_at,
+            queued_since: began_at,
+            grant,
+            guaranteed_until: Moment(until),
+            is_releasing: false,
+        }
     }
 
     #[test]

@@ -21,7 +21,17 @@ fn request_waits_for_reservation_in_some_seed() {
 fn websocket_holds_keep_guarantees_under_faults() {
     let (output, summary) = run_sim(&["--seeds", "2", "--seed", "1", "--steps", "8000", "--websocket"]).unwrap();
     assert!(output.status.success(), "{}", violations_text(&summary));
-    for event in ["granted", "granted-in-first-long-poll", "renewed", "abandoned", "cut"] {
+    for event in [
+        "granted",
+        "granted-in-first-long-poll",
+        "renewed",
+        "renewed-at-leader",
+        "renewed-at-follower",
+        "polled-release",
+        "polled-loss",
+        "abandoned",
+        "cut",
+    ] {
         assert!(summary["websocket_events"][event].as_u64() > Some(0), "{event}: {summary}");
     }
 }
