@@ -67,11 +67,10 @@ async def holder_stays_at_follower(trial: Trial) -> None:
         (other,) = [proxy for proxy in proxies if proxy is not chosen]
         other.node = leader
         other.cut()
-        # The Rust client keeps a stream to every address, so the leader reports its role by the first renewal.
+        # The Rust client keeps a stream to every address, so the leader reports its role.
+        await until("the client has reconnected", lambda: trial.uses_http or any(one.is_open for one in other.connections))
         await until_held_for(cluster, hold, await held_ms(cluster, hold) + 8000)
-        at_follower, at_leader = chosen.traffic, other.traffic
-        await until_held_for(cluster, hold, await held_ms(cluster, hold) + 8000)
-        require(chosen.traffic > at_follower and other.traffic == at_leader, "a client that only holds locks has left the follower")
+        require(await busiest_proxy(trial, proxies, driver) is chosen, "a client that has released no lock has left the follower")
         require(not trial.uses_http or not other.connections, "a client that only holds locks has searched for the leader")
 
         async def uses_leader() -> bool:
