@@ -243,6 +243,7 @@ fn to_response(operation: &Operation, answer: Option<&Answer>, at: usize) -> Res
         (Operation::ForceRelease(_), Answer::ForceRelease(released)) => Response::Released(released.released),
         (Operation::CloseLease(_), Answer::CloseLease(closed)) => Response::Closed(closed.closed),
         (Operation::SetValue(_), Answer::SetValue(set)) if set.set => Response::ValueSet { version: set.version },
+        (Operation::SetValue(_), Answer::SetValue(_)) => rejection("NOT_SET", "the grant or the version is outdated"),
         (Operation::Cancel(_), Answer::Cancel(_)) => Response::Cancelled,
         (Operation::Get(_), Answer::Get(v1::GetResponse { lock: Some(lock) })) => to_read(lock),
         (Operation::List(_), Answer::List(page)) => to_read(&page.locks[at]),
