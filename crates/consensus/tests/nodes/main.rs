@@ -20,6 +20,7 @@ mod peers;
 mod reads;
 mod recovery;
 mod rehearsal;
+mod renewals;
 mod restore;
 mod rollback;
 mod sick_nodes;

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use leasehold_consensus::clock::deadline_after;
 use leasehold_platform::descriptors::Supply;
 use leasehold_platform::net::{self, Listener, TlsStatus};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -99,7 +100,7 @@ impl Acceptor {
         Self {
             listener,
             slots: ConnectionSlots::new(vec![pool]),
-            started_at: Instant::now(),
+            started_at: deadline_after(Duration::ZERO),
             call_context,
             abort,
             gauge: ConnectionGauge::for_api(api),

@@ -12,6 +12,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use leasehold_consensus::clock::deadline_after;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// An HTTP/2 connection is pinged after this much silence, so a running client is never silent for much longer.
@@ -74,7 +75,7 @@ impl SilenceTimer {
 
 /// Returns the first instant after now that is a whole number of ticks after `epoch`.
 fn next_tick(epoch: Instant, tick: Duration) -> Instant {
-    let now = Instant::now();
+    let now = deadline_after(Duration::ZERO);
     let since_tick = (now - epoch).as_nanos().checked_rem(tick.as_nanos()).unwrap_or(0);
     now + tick.saturating_sub(Duration::from_nanos_u128(since_tick))
 }
@@ -96,7 +97,7 @@ mod tests {
         tokio::time::sleep(delay).await;
         let (mut timer, checks) = (SilenceTimer::new(IDLE_TIMEOUT, epoch), RefCell::new(Vec::new()));
         let limit = || {
-            checks.borrow_mut().push(Instant::now());
+            checks.borrow_mut().push(deadline_after(Duration::ZERO));
             Some(IDLE_TIMEOUT)
         };
         poll_fn(|cx| timer.poll_expired(cx, is_http1, limit)).await;
@@ -107,7 +108,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn connections_share_the_instants_of_their_checks() {
         for (is_http1, check_count) in [(false, 36), (true, 7)] {
-            let epoch = Instant::now();
+            let epoch = deadline_after(Duration::ZERO);
             let all = join_all((0..100).map(|ms| checks(epoch, Duration::from_millis(ms), is_http1))).await;
             assert_eq!(all.into_iter().flatten().collect::<BTreeSet<_>>().len(), check_count);
         }

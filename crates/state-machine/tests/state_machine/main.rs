@@ -10,6 +10,7 @@ mod cluster_restore;
 mod commands;
 mod conversions;
 mod deadlocks;
+mod deferrable;
 mod exit_status;
 mod expired_waiters;
 mod expiry;

@@ -4,6 +4,7 @@ mod bad_input;
 pub(crate) mod client;
 mod events;
 mod holds;
+mod loss_poll;
 mod mutex;
 mod openapi;
 mod operators;

@@ -61,6 +61,7 @@ async fn requests_and_responses_match_openapi_spec() {
         ("session/close", json!({"session": session_id(1)})),
         ("release", json!({"id": hold_id(1)})),
         ("release", json!({"id": hold_id(1)})),
+        ("await-loss", json!({"id": hold_id(1), "token": "1"})),
         ("release", json!({"id": hold_id(2)})),
         ("lock", json!({"name": "c"})),
         ("hold", hold_body(4, "b")),

@@ -343,6 +343,8 @@ impl Probe<'_> {
             "/v1/mutex/lock" => (Some(json!({"name": name})), "handle"),
             "/v1/mutex/renew" | "/v1/mutex/unlock" => (Some(json!({"handle": self.prepare_handle().await})), ""),
             "/v1/hold" => (Some(json!({"id": hold_id(self.id), "lock": name})), r#""held""#),
+            // The hold has another token, so the call returns at once.
+            "/v1/await-loss" => (Some(json!({"id": self.prepare_hold().await, "token": "1"})), r#""lost""#),
             "/v1/release" => (Some(json!({"id": self.prepare_hold().await})), r#""released":true"#),
             "/v1/force-release" => (
                 Some(json!({"name": name, "token": self.acquire_lock().await.0, "reason": "stuck"})),

@@ -15,7 +15,7 @@ use crate::validate;
 /// Names the grant of a hold.
 #[derive(Clone, Copy)]
 pub(crate) struct LossPoll {
-    request: RequestId,
+    pub(crate) request: RequestId,
     token: FencingToken,
 }
 

@@ -1,5 +1,6 @@
 //! Translates the requests of a WebSocket into calls, and their results into JSON.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::http::StatusCode;
@@ -7,13 +8,15 @@ use leasehold_consensus::Completion;
 use leasehold_platform::random;
 use leasehold_proto::v1;
 use leasehold_proto::v1::hold_response::State;
+use leasehold_state_machine::RequestId;
 use rand::RngExt;
+use tokio::sync::oneshot;
 
 use super::message::{Operation, Request, ResponseBuffer};
 use crate::auth::ClientContext;
 use crate::calls::Calls;
 use crate::calls::context::{CallTimer, CallTiming};
-use crate::calls::locks::{HoldContext, WaitRoom, end_hold_response};
+use crate::calls::locks::{HoldContext, LossPoll, WaitRoom, end_hold_response};
 use crate::error::{CallError, CallResult};
 use crate::http::v1::error::HttpError;
 use crate::http::v1::hold::{HoldJson, ReleaseJson, result_label};
@@ -35,10 +38,20 @@ pub(super) struct FinishedHold {
     id: u64,
     timer: CallTimer,
     state: Result<State, CallError>,
+    /// The hold, if this was a loss poll.
+    polled: Option<RequestId>,
+}
+
+impl FinishedHold {
+    fn new(id: u64, timer: CallTimer, state: CallResult<State>) -> Self {
+        Self { id, timer, state, polled: None }
+    }
 }
 
 pub(super) struct WebSocketAdapter {
     pub(super) responses: ResponseBuffer,
+    /// The open loss poll of each hold, which ends when its sender is dropped.
+    loss_polls: BTreeMap<RequestId, oneshot::Sender<()>>,
 }
 
 impl Adapter for WebSocketAdapter {
@@ -47,7 +60,7 @@ impl Adapter for WebSocketAdapter {
     type Output = FinishedHold;
 
     fn new(_: &Arc<Calls>) -> Self {
-        Self { responses: ResponseBuffer::default() }
+        Self { responses: ResponseBuffer::default(), loss_polls: BTreeMap::new() }
     }
 
     fn kind(request: &Request) -> RequestKind {
@@ -62,13 +75,7 @@ impl Adapter for WebSocketAdapter {
         let timer = CallTimer::with_start_time(time.started_at(), client.api, name);
         match operation {
             Ok(Operation::Hold(message)) => self.start_hold(multiplexer, id, timer, message, time),
-            Ok(Operation::AwaitLoss(poll)) => {
-                let (calls, client, room) = (Arc::clone(calls), *client, multiplexer.room_to_wait(2));
-                let is_wait = room.is_available();
-                let lost =
-                    async move { FinishedHold { id, timer, state: calls.locks.await_loss(poll, room, client).await } };
-                multiplexer.push_future(is_wait, Box::pin(lost));
-            }
+            Ok(Operation::AwaitLoss(poll)) => self.start_loss_poll(multiplexer, id, timer, poll),
             Ok(Operation::Release(message)) => match calls.locks.validate_end_hold(&message, client) {
                 Ok(end) => multiplexer.submit_release(SingleCommandRequest { id, timer, hold: None }, end, time),
                 Err(error) => self.fail_request(id, timer, client, &error.into()),
@@ -86,12 +93,12 @@ impl Adapter for WebSocketAdapter {
                 let future = async move {
                     let time = CallTiming::start(None, calls.context.options());
                     let renewed = calls.locks.renew_anonymous_hold(&hold, submitted, time, &client).await;
-                    FinishedHold { id, timer, state: calls.locks.hold_state(&hold, renewed, &client) }
+                    FinishedHold::new(id, timer, calls.locks.hold_state(&hold, renewed, &client))
                 };
                 return multiplexer.push_future(false, Box::pin(future));
             }
             let state = calls.locks.hold_state(&hold, submitted, client);
-            return self.respond_to_future(client, FinishedHold { id, timer, state });
+            return self.respond_to_future(client, FinishedHold::new(id, timer, state));
         }
         match end_hold_response(submitted) {
             Ok(ended) => {
@@ -102,7 +109,10 @@ impl Adapter for WebSocketAdapter {
         }
     }
 
-    fn respond_to_future(&mut self, client: &ClientContext, FinishedHold { id, timer, state }: FinishedHold) {
+    fn respond_to_future(&mut self, client: &ClientContext, FinishedHold { id, timer, state, polled }: FinishedHold) {
+        if let Some(hold) = polled.filter(|hold| self.loss_polls.get(hold).is_some_and(oneshot::Sender::is_closed)) {
+            self.loss_polls.remove(&hold);
+        }
         match state {
             Ok(state) => {
                 timer.finish_with_label(result_label(&state));
@@ -158,8 +168,25 @@ impl WebSocketAdapter {
             return multiplexer.submit(SingleCommandRequest { id, timer, hold: Some(pending) }, operation, time);
         }
         let (calls, client) = (Arc::clone(calls), *client);
-        let future = async move { FinishedHold { id, timer, state: calls.locks.run_hold(hold, time, client).await } };
+        let future = async move { FinishedHold::new(id, timer, calls.locks.run_hold(hold, time, client).await) };
         multiplexer.push_future(is_long_poll, Box::pin(future));
+    }
+
+    /// Replaces the hold's earlier poll. A client cannot cancel one, and opens another after each failed renewal, so a
+    /// lock that is held for months would otherwise use up the connection's room for waits.
+    fn start_loss_poll(&mut self, multiplexer: &mut Multiplexer<Self>, id: u64, timer: CallTimer, poll: LossPoll) {
+        let (calls, client, room) = (Arc::clone(&multiplexer.calls), multiplexer.client, multiplexer.room_to_wait(2));
+        let (is_wait, (sender, replaced)) = (room.is_available(), oneshot::channel());
+        self.loss_polls.insert(poll.request, sender);
+        let lost = async move {
+            let state = tokio::select! {
+                biased;
+                _ = replaced => Err(CallError::invalid("id", "has a newer await-loss on this connection")),
+                state = calls.locks.await_loss(poll, room, client) => state,
+            };
+            FinishedHold { id, timer, state, polled: Some(poll.request) }
+        };
+        multiplexer.push_future(is_wait, Box::pin(lost));
     }
 
     fn fail_request(&mut self, id: u64, call: CallTimer, client: &ClientContext, error: &HttpError) {

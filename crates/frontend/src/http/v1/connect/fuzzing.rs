@@ -60,6 +60,7 @@ fn validate_operation(operation: Operation) -> Result<(), HttpError> {
             let hold = validate::hold_request(hold, "default".into(), None, limits.wait_ms_max)?;
             validate::check_acquire(&hold.acquire, &limits).map_err(|invalid| HttpError::Call(invalid.into()))
         }
+        Operation::AwaitLoss(_) => Ok(()),
         Operation::Release(release) => Ok(validate::hold_id(&release.id).map(drop)?),
     }
 }
