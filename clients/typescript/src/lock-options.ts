@@ -35,7 +35,7 @@ export interface LockOptions extends LockMode {
   readonly minHoldMs?: number | undefined;
   /**
    * Keeps work that hangs from holding the lock forever. This long after the grant, the lock is lost with the reason `max_hold`, and
-   * renewals stop. The work may still be running, so the lock is free only once it is released, or one TTL later. Default: 0, for none.
+   * renewals stop. The work may still be running, so the lock is free only once it is released, or within one TTL. Default: 0, for none.
    */
   readonly maxHoldMs?: number | undefined;
   /** Text of up to 4 KiB that `get` and `leader` return with the holder, such as its address. */

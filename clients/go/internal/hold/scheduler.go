@@ -72,7 +72,8 @@ func (s *scheduler) registeredHolds() []*Hold {
 }
 
 func (s *scheduler) arm(now time.Duration) {
-	s.firesAt = min(s.holds[0].entry.wakeAt, now+clockCheckInterval)
+	// All clients of a process check the clock at the same instants, because waking a thread costs more than the check.
+	s.firesAt = min(s.holds[0].entry.wakeAt, now.Truncate(clockCheckInterval)+clockCheckInterval)
 	if s.timer == nil {
 		s.timer = time.AfterFunc(s.firesAt-now, s.fire)
 	} else {

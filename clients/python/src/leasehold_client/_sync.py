@@ -52,7 +52,7 @@ class Locks(BaseLocks):
           The release returns immediately. The limit is the cluster's `ttl-max`, 24 h by default. A force-release ends the reservation
           early. Watches do not report the end of a reservation.
         - `max_hold` keeps work that hangs from holding the lock forever. That long after the grant, the lock is lost with the reason
-          `max_hold`, and renewals stop. It is free once you release it, or one TTL later. None or 0 means no maximum.
+          `max_hold`, and renewals stop. It is free once you release it, or within one TTL. None or 0 means no maximum.
         - `at_least` makes the release wait until the lock has been held for that long, except on KeyboardInterrupt, SystemExit or
           cancellation. Prefer `min_hold`.
         - `reentrant` re-enters a reentrant lock of the same client and name that this thread or task holds in the same mode. An exclusive

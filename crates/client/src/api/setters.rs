@@ -31,7 +31,7 @@ macro_rules! own_lease_setters {
 
         /// Sets a maximum hold, so that work that hangs cannot hold a lock forever. That long after the grant, the
         /// guard is lost ([`Loss::is_max_hold`](crate::Loss::is_max_hold)), and renewals stop. The work may still be
-        /// running, so the lock is free only once the guard is dropped, or one TTL later. The default is zero, for no
+        /// running, so the lock is free only once the guard is dropped, or within one TTL. The default is zero, for no
         /// maximum. [`Guard::release`](crate::Guard::release) reports only the cluster's response, so check
         /// [`Guard::loss`](crate::Guard::loss) first.
         pub fn max_hold(mut self, max_hold: Duration) -> Self {

@@ -128,7 +128,7 @@ public final class LockRequest {
     /**
      * Keeps work that hangs from holding the lock forever. That long after the grant, the lock is lost with the reason
      * {@link Loss.Reason#MAX_HOLD}, and renewals stop. The work may still be running, so the lock is free only once it
-     * is closed, or one TTL later. The default is zero, for no maximum.
+     * is closed, or within one TTL. The default is zero, for no maximum.
      */
     public LockRequest maxHold(Duration maximum) {
         if (maximum.isNegative()) {
