@@ -116,7 +116,7 @@ pub static SUITES: [Suite; 11] = [
         name: "scenario",
         description: "`cluster.sh check` under each fault of a local cluster, as a user would run it",
         extra_build_args: &["build", "-p", "leasehold", "--bin", "leasehold"],
-        kind: SuiteKind::Scenario(&["deploy/local/random-faults.sh", "120", "1"]),
+        kind: SuiteKind::Scenario(&["deploy/local/random-faults.sh", "120", "7"]),
         timeout: Duration::from_secs(15 * SECONDS_PER_MINUTE),
     },
 ];
