@@ -11,11 +11,12 @@ use crate::source::strip_tests;
 const RESOLVING_CALLS: [&str; 5] =
     ["TcpStream::connect(", "TcpListener::bind(", "UdpSocket::bind(", "lookup_host(", ".to_socket_addrs("];
 /// Code that passes only IP addresses, or is not part of the binary.
-const EXEMPT_PATHS: [&str; 4] = [
+const EXEMPT_PATHS: [&str; 5] = [
     "crates/platform/",
     "crates/bench/src/drivers/processes.rs",
     "crates/chaos/src/network.rs",
     "crates/consensus/src/testing.rs",
+    "crates/local-cluster/src/dir/pid_files.rs",
 ];
 
 fn find_problems(repository: &Repository) -> Vec<String> {

@@ -232,6 +232,11 @@ fn check_access(
     client.check_role(state, Role::Use, &acquire.namespace).map_err(|error| error.with_lock(lock_names(acquire).next()))
 }
 
+/// Checks the part of the permission to end a request that `apply` does not check.
+pub(super) fn check_may_end(state: &StateMachine, id: RequestId, client: &ClientContext) -> CallResult<()> {
+    check_access(state, Request::End(id), RequestClass::Release, client)
+}
+
 /// Returns the grant of a request if it was acquired anonymously, and therefore needs no access token (M92).
 pub(super) fn anonymous_grant(state: &StateMachine, id: RequestId) -> Option<GrantOutcome> {
     match state.request_status(id) {

@@ -14,6 +14,7 @@ fn forced(note: &str) -> Value {
 #[tokio::test]
 async fn poll_reports_a_force_release_of_any_lock_with_its_note_whenever_it_arrives() {
     let server = Server::start().await;
+    server.grant_access("admin", "lht_admin", Role::Admin, &["default"]).await;
     let locks = call_ok(&server, "hold", json!({"id": hold_id(1), "locks": ["a", "b"]})).await["locks"].take();
     let poll = json!({"id": hold_id(1), "token": locks[0]["token"]});
     let mut socket = WebSocketClient::open(&server).await;
@@ -22,8 +23,10 @@ async fn poll_reports_a_force_release_of_any_lock_with_its_note_whenever_it_arri
     socket.send([(3, "await-loss", poll.clone())]).await;
     assert_eq!(socket.read_responses(1).await[&1]["status"], 400, "the newer poll replaces it");
     let force = json!({"name": "b", "token": locks[1]["token"], "reason": "stuck"});
-    let (plain, _) =
-        tokio::join!(call_ok(&server, "await-loss", poll.clone()), call_ok(&server, "force-release", force));
+    let (plain, _) = tokio::join!(
+        call_ok(&server, "await-loss", poll.clone()),
+        call_with_token(&server, "lht_admin", "force-release", &force)
+    );
     assert_eq!(plain, forced("stuck"));
     assert_eq!(socket.read_responses(1).await[&3]["body"], forced("stuck"));
     assert_eq!(call_ok(&server, "await-loss", poll).await, forced("stuck"), "a late poll");

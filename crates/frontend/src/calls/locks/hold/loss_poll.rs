@@ -6,6 +6,7 @@ use leasehold_state_machine::{EndHold, FencingToken, LeaseId, Operation, Request
 use super::lost_state;
 use crate::auth::ClientContext;
 use crate::calls::context::CallTiming;
+use crate::calls::locks::admission::check_may_end;
 use crate::calls::locks::hold_subscribers::{HoldUpdate, SubscriptionKey};
 use crate::calls::locks::{LockCalls, WaitRoom};
 use crate::error::{CallError, CallResult};
@@ -29,6 +30,7 @@ impl LossPoll {
 
     /// Returns the lease while the hold has its grant. Whoever may release the hold may also learn that.
     fn lease(self, state: &StateMachine, client: &ClientContext) -> CallResult<Option<LeaseId>> {
+        check_may_end(state, self.request, client)?;
         let release = Operation::EndHold(EndHold { request: self.request, exit_status: None, token: None });
         let principal = client.principal.as_ref();
         state.check_submission(principal, &release).map_err(|reason| client.denial_error(state, reason))?;
