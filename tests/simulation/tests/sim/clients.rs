@@ -77,7 +77,7 @@ fn lock_can_be_repeated_below_the_level_of_its_cleanup() {
 /// Only a run without faults of nodes or links checks how soon that happens.
 #[test]
 fn request_of_a_failed_lock_is_removed_at_once() {
-    let args = "--seed 1 --once --clients 3 --voters 3 --round-trip 0 --fixed-members --only client-kill --mutex true";
+    let args = "--seed 3 --once --clients 3 --voters 3 --round-trip 0 --fixed-members --only client-kill --mutex true";
     let cases = passing_cases(args).unwrap();
     for protocol in ["grpc", "http"] {
         assert!(cases[format!("mutex-{protocol}/request-removed")].as_u64() > Some(0), "{cases}");
