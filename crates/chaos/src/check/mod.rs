@@ -134,7 +134,16 @@ async fn run_scenario(
     let scenario = async {
         let mut run = run_faults(cluster, args, start, interrupt).await?;
         print_notice("Ending all faults, and waiting for every node to serve");
-        (run.nodes, run.launch_error) = resume::resume(cluster, &base, &probes).await;
+        let stop_load = async {
+            sleep(resume::LOAD_DURATION_MAX).await;
+            workload.stop();
+            probes.stop_visits();
+            std::future::pending().await
+        };
+        (run.nodes, run.launch_error) = tokio::select! {
+            resumed = resume::resume(cluster, &base, &probes) => resumed,
+            never = stop_load => never,
+        };
         Ok::<_, Failure>(Run { ended: start.elapsed(), held_token: probes.held_token(), ..run })
     };
     let mut run = tokio::select! {

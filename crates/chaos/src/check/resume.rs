@@ -13,6 +13,9 @@ use tokio::time::{sleep, timeout};
 /// How long the nodes have to serve again once the faults have ended. They usually need about a second. The rest is
 /// for a busy machine, which must not cause a violation.
 pub(super) const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the check's own clients keep running during that time. On a busy machine, their load alone can keep every
+/// response later than its timeout, and the cluster must not be blamed for that.
+pub(super) const LOAD_DURATION_MAX: Duration = Duration::from_secs(10);
 /// How often to start the nodes that have exited during that time.
 const RESTART_INTERVAL: Duration = Duration::from_secs(2);
 /// How long to retry a rejected request. A limit on capacity may admit it once other locks are released.

@@ -268,10 +268,19 @@ impl Workload {
         history.counts_by_kind().into_iter().filter(|(_, count)| *count == 0).map(|(kind, _)| kind).collect()
     }
 
-    /// Stops the clients and returns the history of the run.
-    pub async fn finish(&mut self) -> History {
+    /// Makes the clients begin no further operation.
+    pub fn stop(&self) {
         self.stop.cancel();
-        while self.tasks.join_next().await.is_some() {}
+    }
+
+    /// Stops the clients and returns the history of the run.
+    ///
+    /// # Panics
+    ///
+    /// Panics if a client has panicked, because the history then lacks its calls.
+    pub async fn finish(&mut self) -> History {
+        self.stop();
+        std::mem::take(&mut self.tasks).join_all().await;
         for client in &self.clients {
             client.settle(SETTLE_TIMEOUT).await;
             client.close();

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use futures_util::future::join_all;
-use leasehold_client::{Acquired, Acquisition, Client, ClientOptions, Error, Wait};
+use leasehold_client::{Acquired, Acquisition, CancellationToken, Client, ClientOptions, Error, Wait};
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
@@ -60,6 +60,7 @@ pub struct Probes {
     holder: (Client, Arc<WireRecorder>),
     held: Acquired,
     tasks: JoinSet<()>,
+    stop_visits: CancellationToken,
 }
 
 impl Probes {
@@ -81,7 +82,7 @@ impl Probes {
                 let _is_recorded = client.renew(&lease, None).await;
             }
         });
-        let mut probes = Vec::new();
+        let (mut probes, stop_visits) = (Vec::new(), CancellationToken::new());
         for (node, endpoint) in (1..).zip(&base.endpoints) {
             let probe = Arc::new(Probe::new(base, node, endpoint, nearest_ttl(TTL, ttls)));
             let next = node as usize % base.endpoints.len() + 1;
@@ -94,9 +95,9 @@ impl Probes {
                 (name.clone(), Mode::Exclusive, 1_000),
             ];
             for (lock, mode, pause_ms) in visits {
-                let probe = Arc::clone(&probe);
+                let (probe, stop) = (Arc::clone(&probe), stop_visits.clone());
                 tasks.spawn(async move {
-                    loop {
+                    while !stop.is_cancelled() {
                         let _is_recorded = probe.visit(&lock, mode).await;
                         sleep(Duration::from_millis(pause_ms)).await;
                     }
@@ -106,7 +107,12 @@ impl Probes {
             tasks.spawn(async move { leadership::record_leadership(&observed.options, &observed.leading).await });
             probes.push(probe);
         }
-        Ok(Self { scope: scope.to_owned(), probes, holder: (holder, wire), held, tasks })
+        Ok(Self { scope: scope.to_owned(), probes, holder: (holder, wire), held, tasks, stop_visits })
+    }
+
+    /// Ends the probes' regular calls. [`Self::try_node`] still works, and the held lock is still renewed.
+    pub fn stop_visits(&self) {
+        self.stop_visits.cancel();
     }
 
     /// Returns the number of the node that this worker's calls went to, if it is a probe.

@@ -1,7 +1,7 @@
 //! Runs `cluster.sh check`, the scenarios in `deploy/local`, and the examples of both in the manual.
 
 use anyhow::{Context, Result, ensure};
-use leasehold_system_tests::{acquire_cluster_permit, code_blocks};
+use leasehold_system_tests::{acquire_all_cluster_permits, acquire_cluster_permit, code_blocks};
 use leasehold_testkit::workspace_root;
 
 use crate::cluster_script::ClusterScript;
@@ -19,7 +19,9 @@ fn run_bash(script: &ClusterScript, arguments: &[&str], code: i32) -> Result<Str
 }
 
 async fn run_scenario(arguments: &[&str], code: i32) -> Result<String> {
-    let _permit = acquire_cluster_permit().await;
+    // Five nodes of a debug build need a whole core under the check's load. With less, the run is inconclusive.
+    let has_five_nodes = arguments.join(" ").contains("--nodes 5");
+    let _permit = if has_five_nodes { acquire_all_cluster_permits().await } else { acquire_cluster_permit().await };
     let script = ClusterScript::new()?;
     let text = run_bash(&script, arguments, code)?;
     ensure!(std::net::TcpStream::connect(script.client_address(1)).is_err(), "{arguments:?} has left a node running");
