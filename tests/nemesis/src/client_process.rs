@@ -35,7 +35,7 @@ pub struct ClientArgs {
     #[arg(long, value_delimiter = ',')]
     pub endpoints: Vec<String>,
     /// The HTTP addresses of the same nodes
-    #[arg(long, value_delimiter = ',')]
+    #[arg(long, value_delimiter = ',', required = true)]
     pub http_endpoints: Vec<String>,
     /// File to record the history in; must not exist
     #[arg(long)]
@@ -102,7 +102,8 @@ pub async fn run_full_workload(args: ClientArgs) -> Result<()> {
         () = report_progress(&tracker) => {}
     }
     stop.cancel();
-    while workers.join_next().await.is_some() {}
+    // A worker that has panicked fails the process.
+    workers.join_all().await;
     send_to_driver("done");
     Ok(())
 }

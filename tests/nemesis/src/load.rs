@@ -89,7 +89,7 @@ impl Load {
 
     pub(crate) async fn finish(mut self) -> CallStats {
         self.stop.store(true, Ordering::Relaxed);
-        while self.tasks.join_next().await.is_some() {}
+        std::mem::take(&mut self.tasks).join_all().await;
         *self.stats.lock()
     }
 }

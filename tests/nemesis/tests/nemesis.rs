@@ -33,6 +33,7 @@ impl TestClientProcess {
     fn start(cluster: &Cluster, journal: &Path, first_worker: u32) -> Result<Self> {
         let mut command = Command::new(env!("CARGO_BIN_EXE_nemesis"));
         command.arg("client").args(["--endpoints", &cluster.endpoints().join(","), "--journal"]).arg(journal);
+        command.args(["--http-endpoints", &cluster.http_endpoints().join(",")]);
         command.args(["--first-worker", &first_worker.to_string(), "--workers", "4", "--locks", "3", "--seed", "7"]);
         Ok(Self(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?))
     }

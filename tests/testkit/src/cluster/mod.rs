@@ -247,6 +247,12 @@ impl Cluster {
         self.nodes.values().map(Node::client_address).collect()
     }
 
+    /// Returns the HTTP addresses of all nodes.
+    #[must_use]
+    pub fn http_endpoints(&self) -> Vec<String> {
+        self.nodes.values().map(Node::http_address).collect()
+    }
+
     #[must_use]
     pub fn dialer(&self) -> Dialer {
         self.dialer.clone()
