@@ -24,8 +24,7 @@ from .servers import Servers
 
 TTL_SECONDS = 30
 RAMP_SECONDS = 7.5
-# Clients that renew every 10 s do so in bursts as long as the ramp. A window of 15 s that starts this long after the ramp
-# contains 1.5 renewals of each, which is their average.
+# The time from the end of the ramp to the start of the measurement.
 SETTLE_SECONDS = 1.25
 # Every lease that a fault ends has expired by then.
 FAULT_SECONDS = TTL_SECONDS + 10

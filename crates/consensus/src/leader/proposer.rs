@@ -19,7 +19,7 @@ use bytes::Bytes;
 use counters::{CounterRaiser, TokenRaiser};
 use in_flight::{EntryInFlight, InFlightCounts};
 use leasehold_failpoints::failpoint;
-use leasehold_state_machine::{LeaderStamp, LogTime, codec};
+use leasehold_state_machine::{EXACT_DEADLINE_MS, LeaderStamp, LogTime, codec};
 use openraft::async_runtime::WatchReceiver as _;
 use openraft::{Instant as _, ServerState};
 use pacing::Pacer;
@@ -42,6 +42,7 @@ const ENTRIES_IN_FLIGHT_MAX: usize = 8;
 /// at most 1 s, so this leaves some slack for a busy machine. Nodes also depend on this interval, because they compute
 /// a request's deadline from their last applied entry.
 const TICK_INTERVAL: Duration = Duration::from_millis(750);
+const _: () = assert!(TICK_INTERVAL.as_millis() < EXACT_DEADLINE_MS as u128);
 /// After this long without a quorum acknowledgement, an entry is written to obtain one. Heartbeats usually provide one
 /// sooner.
 const QUORUM_CONTACT_INTERVAL: Duration = Duration::from_millis(250);
@@ -336,7 +337,7 @@ impl Proposer {
             }
         };
         // The commands that the leader adds below have no client that could send another.
-        let command_count = self.pacing.record_entry(commands.len(), monotonic);
+        let command_count = self.pacing.finish_entry(commands.len(), monotonic);
         if commands.is_empty() && !self.pending.is_empty() && !self.is_tick_due() {
             // All pending commands are postponed until an entry in flight completes.
             return Ok(false);

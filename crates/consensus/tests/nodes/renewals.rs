@@ -61,6 +61,19 @@ async fn renewals_through_all_nodes_share_entries_and_wait_for_a_hundredth_of_th
 }
 
 #[tokio::test]
+async fn deadlines_that_renewals_have_replaced_cause_no_entries() {
+    let (cluster, leader, leases) = start(90).await;
+    for round in 1..=4 {
+        let before = applied_index(&cluster.nodes[&leader]);
+        let renewals = join_all(leases.iter().map(|lease| renew(&cluster, leader, *lease, 10 * PATIENCE)));
+        tokio::join!(renewals, sleep(Duration::from_millis(TTL_MS * 3 / 10)));
+        // The leader writes an entry every 750 ms anyway. The leases' first deadlines pass in the third round.
+        let entries = applied_index(&cluster.nodes[&leader]) - before;
+        assert!(entries <= 15, "{entries} entries in round {round}");
+    }
+}
+
+#[tokio::test]
 async fn acquire_and_expiry_take_waiting_renewals_along() {
     let (mut cluster, leader, leases) = start(3).await;
     for (via, lease) in [leader, leader % 3 + 1].into_iter().zip(&leases) {

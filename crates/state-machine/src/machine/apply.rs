@@ -4,6 +4,7 @@
 //! commands. Code that frees a lock only adds it to `freed_locks`, which [`StateMachine::grant_freed_locks`] drains at
 //! fixed points. Nothing is therefore granted in the middle of an expiry.
 
+use super::expiry::EXACT_DEADLINE_MS;
 use super::state::StateMachine;
 use crate::{
     Batch, Command, DEADLOCK_STEPS_PER_ENTRY_MAX, EntryId, Event, EventKind, HOLDER_LIST_BYTES_PER_ENTRY_MAX,
@@ -54,8 +55,7 @@ impl StateMachine {
         // Most commands cause one or two events.
         self.events.reserve(2 * batch.commands.len());
         let outcomes = batch.commands.iter().map(|command| self.apply_command(command)).collect();
-        // Refresh the deadline index so that `earliest_deadline` shows the leader whether more items are due.
-        self.tables.first_due_item(self.now());
+        self.tables.reindex_renewed_items_before(self.now().plus_ms(EXACT_DEADLINE_MS));
         self.tables.hash_dirty_rows_if_needed();
         self.is_applying = false;
         self.event_revision_bound = self.events.last().map_or(self.event_revision_bound, |event| event.revision);

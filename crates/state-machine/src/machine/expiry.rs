@@ -16,6 +16,13 @@ use crate::tables::keys::{LockKey, WaiterId};
 use crate::tables::rows::RequestState;
 use crate::{Command, FencingToken, LeaseId, LogTime, LossReason, RequestId};
 
+/// [`StateMachine::earliest_deadline`] is exact if it is less than this far ahead.
+///
+/// The leader writes an entry when that deadline arrives, and otherwise at shorter intervals than this. It therefore
+/// never writes one for a deadline that a renewal has replaced. That would be an entry per lease and TTL: with 2,000
+/// holders, ten times as many as their renewals need.
+pub const EXACT_DEADLINE_MS: u64 = 1_000;
+
 impl StateMachine {
     /// Expires due items in order of deadline and id, up to the budget for an entry with these commands. A lease is
     /// charged for all its grants and waits, and the last lease may exceed the budget. Freed locks are not granted yet.
@@ -141,8 +148,8 @@ impl StateMachine {
     }
 
     /// Returns a lower bound on the next expiry, or `None` if nothing can expire. The bound can be too early after a
-    /// renewal, but once it has passed, something is due. The end of a grace period counts as a deadline so that log
-    /// time keeps advancing until then.
+    /// renewal, except within [`EXACT_DEADLINE_MS`]. The end of a grace period counts as a deadline so that log time
+    /// keeps advancing until then.
     #[must_use]
     pub fn earliest_deadline(&self) -> Option<LogTime> {
         self.earliest_deadline_with_record_delay(0)

@@ -56,6 +56,7 @@ mod views;
 pub use apply::ApplyEffects;
 pub use bounds::Bounds;
 pub use deferrable::Deferrable;
+pub use expiry::EXACT_DEADLINE_MS;
 pub use foreign_grants::ForeignGrant;
 pub use lock_search::{FoundLocks, LockName, SearchScope};
 pub use longest_lease::LongestLeaseScan;

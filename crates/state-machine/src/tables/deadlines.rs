@@ -1,7 +1,7 @@
 //! An index of everything that can expire, ordered by deadline.
 //!
-//! A renewed item is moved only when its old deadline is reached. This avoids most moves, because every request renews
-//! its client's low-water mark and a session is renewed three times per TTL. An indexed deadline can therefore be too
+//! A renewed item is moved only when its old deadline is near. This avoids most moves, because every request renews
+//! its client's low-water mark and a lease is renewed four times per TTL. An indexed deadline can therefore be too
 //! early, but never too late. Each renewable item stores the deadline under which it is indexed.
 
 use std::collections::btree_map::{BTreeMap, Entry};
@@ -67,6 +67,11 @@ impl<T: Copy + Ord + fmt::Debug> DeadlineQueue<T> {
         }
     }
 
+    /// Returns the first item and its deadline, if that is before `end`.
+    fn first_before(&self, end: LogTime) -> Option<(LogTime, T)> {
+        if self.earliest < end { Some((self.earliest, self.first_with_deadline(self.earliest)?)) } else { None }
+    }
+
     /// Returns the first item if it has this deadline.
     fn first_with_deadline(&self, deadline: LogTime) -> Option<T> {
         if self.earliest == deadline { self.by_deadline.first_key_value()?.1.first_key() } else { None }
@@ -126,6 +131,15 @@ impl DeadlineIndex {
         let record = LogTime(self.requests.earliest.min(self.instances.earliest).0.saturating_add(delay_ms));
         let earliest = self.non_session_leases.earliest.min(self.other_items.earliest).min(record);
         (earliest != NEVER).then_some(earliest)
+    }
+
+    /// Returns the first item of each queue that has renewable items, if its indexed deadline is before `end`.
+    pub(super) fn first_renewables_before(&self, end: LogTime) -> [Option<(LogTime, ExpiryItem)>; 3] {
+        [
+            self.non_session_leases.first_before(end).map(|(at, number)| (at, ExpiryItem::Lease(0, number))),
+            self.instances.first_before(end).map(|(at, client)| (at, ExpiryItem::ClientInstance(client))),
+            self.other_items.first_before(end),
+        ]
     }
 
     /// Returns the first item and its indexed deadline.

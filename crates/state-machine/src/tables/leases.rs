@@ -63,7 +63,7 @@ impl Tables {
         let encode = || lease.encode(&self.namespaces, self.sole_calls.get(id));
         lease.dirty_state = self.tracker.record_update(lease.dirty_state, || RowKey::Lease(*id), encode);
         if let Some(deadline) = deadline {
-            // A later deadline is indexed lazily, when the old one is reached.
+            // A later deadline is indexed lazily, when the old one is near.
             if deadline < lease.indexed_deadline {
                 self.deadlines.reschedule(Some(lease.indexed_deadline), Some(deadline), ExpiryItem::from_lease(*id));
                 lease.indexed_deadline = deadline;

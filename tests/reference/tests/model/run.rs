@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use leasehold_reference::Model;
 use leasehold_state_machine::storage::SnapshotFile;
 use leasehold_state_machine::{
-    AccessEntry, ApplyEffects, Batch, BootstrapCluster, Bounds, ClusterId, Command, EntryId, Event, EventKind,
-    LeaderStamp, LeaseId, Limit, Limits, LogTime, LossReason, Mode, OpenSession, Operation, Outcome, Rejection,
-    ReplacedCluster, RestoreCluster, RowChange, StateMachine, codec,
+    AccessEntry, ApplyEffects, Batch, BootstrapCluster, Bounds, ClusterId, Command, EXACT_DEADLINE_MS, EntryId, Event,
+    EventKind, LeaderStamp, LeaseId, Limit, Limits, LogTime, LossReason, Mode, OpenSession, Operation, Outcome,
+    Rejection, ReplacedCluster, RestoreCluster, RowChange, StateMachine, codec,
 };
 
 use crate::coverage::Coverage;
@@ -282,7 +282,8 @@ impl ComparisonRun {
         ensure_equal("quiet time", &machine.grace_period_left_ms(), &model.grace_period_left_ms())?;
         let (earliest, exact) = (machine.earliest_deadline(), model.earliest_deadline());
         ensure_equal("whether anything can expire", &earliest.is_some(), &exact.is_some())?;
-        ensure_equal("whether anything is due", &(earliest < Some(machine.now())), &(exact < Some(model.now())))?;
+        let if_near = |deadline: Option<LogTime>| deadline.filter(|at| *at < model.now().plus_ms(EXACT_DEADLINE_MS));
+        ensure_equal("a deadline that is near or has passed", &if_near(earliest), &if_near(exact))?;
         ensure_equal("nothing expires earlier", &(earliest <= exact), &true)?;
         for namespace in NAMESPACES {
             ensure_equal("limits", &*machine.limits(namespace), model.limits_of(namespace))?;

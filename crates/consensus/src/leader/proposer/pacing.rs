@@ -61,8 +61,8 @@ impl Pacer {
         self.patience.routine_count > 0
     }
 
-    /// Records that `commands` of clients have left the queue. Returns how many of them are not routine.
-    pub(super) fn record_entry(&mut self, commands: usize, now: Duration) -> usize {
+    /// Ends the delay, because `commands` of clients have left the queue. Returns how many of them are not routine.
+    pub(super) fn finish_entry(&mut self, commands: usize, now: Duration) -> usize {
         let awaited_count = commands.saturating_sub(self.patience.routine_count);
         if awaited_count > 0 {
             self.gathering = self.gathering.after_entry(awaited_count, now);
@@ -116,7 +116,7 @@ mod tests {
         let (mut pacing, idle) = (Pacer::default(), InFlightCounts::default());
         pacing.brief_delay(4, &idle, Duration::ZERO);
         for _ in 0..MEASURED_ENTRIES {
-            pacing.record_entry(2, Duration::ZERO);
+            pacing.finish_entry(2, Duration::ZERO);
         }
         let mut delay_ms = |ready, now_ms| pacing.brief_delay(ready, &idle, Duration::from_millis(now_ms)).as_millis();
         assert_eq!([delay_ms(1, 0), delay_ms(3, 1), delay_ms(4, 1), delay_ms(3, 3)], [3, 2, 0, 0]);
