@@ -40,7 +40,7 @@ pub struct SubmitPipeline<T> {
     result_buffer: Vec<(u64, ProposalResult)>,
     /// Operations that took the slow path: they could not be sent immediately, had to be resent, or are only tracked.
     slow_submits: FuturesUnordered<Pin<Box<dyn Future<Output = Completion<T>> + Send>>>,
-    /// Fires no later than the earliest deadline.
+    /// Fires no later than the earliest deadline, and only while an operation is in flight.
     deadline_timer: Pin<Box<Sleep>>,
 }
 
@@ -116,6 +116,11 @@ impl<T: Send + 'static> SubmitPipeline<T> {
         // All commands before the start of the window have completed or been resent, so any still queued count as
         // abandoned.
         self.channel.low_water_mark.store(self.in_flight.first_sequence, Ordering::Relaxed);
+        if let (0, Some(last)) = (self.in_flight.len, &sent) {
+            // A timer that stayed registered would wake a thread once more for each renewal of a quiet client. This one
+            // registers only when it is reset or polled.
+            self.deadline_timer.set(tokio::time::sleep_until(last.deadline));
+        }
         sent
     }
 

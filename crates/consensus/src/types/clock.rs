@@ -91,6 +91,13 @@ pub fn time_until(deadline: Instant) -> Duration {
     deadline.saturating_duration_since(deadline_after(Duration::ZERO))
 }
 
+/// Returns the last instant up to `at` that is a whole number of ticks after `epoch`. Timers that are due at such
+/// instants fire together, and waking a thread costs more than the work of most timers.
+#[must_use]
+pub fn last_tick(epoch: Instant, tick: Duration, at: Instant) -> Instant {
+    at - Duration::from_nanos_u128((at - epoch).as_nanos().checked_rem(tick.as_nanos()).unwrap_or(0))
+}
+
 struct SystemTimeSource;
 
 impl TimeSource for SystemTimeSource {

@@ -12,7 +12,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use leasehold_consensus::clock::deadline_after;
+use leasehold_consensus::clock::{deadline_after, last_tick};
 use tokio::time::{Instant, Sleep, sleep_until};
 
 /// An HTTP/2 connection is pinged after this much silence, so a running client is never silent for much longer.
@@ -75,9 +75,7 @@ impl SilenceTimer {
 
 /// Returns the first instant after now that is a whole number of ticks after `epoch`.
 fn next_tick(epoch: Instant, tick: Duration) -> Instant {
-    let now = deadline_after(Duration::ZERO);
-    let since_tick = (now - epoch).as_nanos().checked_rem(tick.as_nanos()).unwrap_or(0);
-    now + tick.saturating_sub(Duration::from_nanos_u128(since_tick))
+    last_tick(epoch, tick, deadline_after(tick))
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! The `Hold` call, which a client repeats to acquire locks and then to renew them.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+use leasehold_consensus::clock::deadline_after;
 use leasehold_consensus::runtime;
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
@@ -122,6 +125,26 @@ async fn long_poll_returns_grant() {
     eventually("queued", || server.queue_length("a") == 1).await;
     end_hold(&server, 1).await;
     assert!(expect_held_token(&with_timeout(second).await.unwrap().unwrap()) > first);
+}
+
+#[tokio::test]
+async fn long_polls_end_together_and_never_later_than_their_timeouts() {
+    const WAIT: Duration = Duration::from_secs(5);
+    const TRANSPORT: Duration = Duration::from_millis(20);
+    let server = Server::start().await;
+    send_hold(&server, hold_request(1, &["a"])).await.unwrap();
+    let poll = async |number| {
+        tokio::time::sleep(Duration::from_millis(10 * number)).await;
+        let sent_at = deadline_after(Duration::ZERO);
+        let state = send_hold(&server, waiting_hold(number, &["a"], WAIT.as_millis() as u64)).await.unwrap();
+        assert!(matches!(state, State::Waiting(_)), "{state:?}");
+        let ended_at = deadline_after(Duration::ZERO);
+        let took = ended_at - sent_at;
+        assert!((WAIT * 9 / 10..WAIT + TRANSPORT).contains(&took), "{took:?}");
+        ended_at
+    };
+    let ends: BTreeSet<_> = join_all((2..40).map(poll)).await.into_iter().collect();
+    assert!(ends.len() <= 3, "{ends:?}");
 }
 
 /// A lock that is granted to a queued waiter lasts at most 30 s. It gets its full TTL only if the client has a long

@@ -11,6 +11,7 @@ mod loss_poll;
 use std::time::Duration;
 
 use leasehold_consensus::SubmitOutcome;
+use leasehold_consensus::clock::last_tick;
 use leasehold_proto::v1::acquire_response::Result as AcquireResult;
 use leasehold_proto::v1::hold_refused::Reason;
 use leasehold_proto::v1::hold_response::State;
@@ -36,6 +37,10 @@ use crate::{convert, grant_log, validate};
 /// Margin for clock drift, in thousandths of the TTL. Clients normally subtract it from every TTL themselves, but for
 /// holds the node does so.
 const DRIFT_MARGIN_PER_MILLE: u64 = 2;
+/// A long poll of at least [`ALIGNED_POLL_MIN`] ends at the last of these ticks before its timeout. The standbys of a
+/// node then get their responses together, and their next requests share a message to the leader.
+const POLL_TICK: Duration = Duration::from_millis(200);
+const ALIGNED_POLL_MIN: Duration = Duration::from_secs(2);
 
 pub(crate) struct ValidatedHold {
     hold: Hold,
@@ -229,7 +234,8 @@ impl LockCalls {
                 Err(cause) => return Box::pin(self.hold_without_wait(validated, cause, time, client)).await,
             }
         };
-        let poll_deadline = time.started_at() + poll_timeout;
+        let tick = if poll_timeout < ALIGNED_POLL_MIN { Duration::ZERO } else { POLL_TICK };
+        let poll_deadline = last_tick(self.started_at, tick, time.started_at() + poll_timeout);
         let (operation, pending) = validated.into_command();
         let HoldContext { namespace, names, queue_ttl_ms, counted, .. } = &pending;
         match (self.submit_hold(operation, &pending, time, &client).await, waiting) {

@@ -31,9 +31,12 @@ mod wait_room;
 mod waits;
 
 use std::sync::Arc;
+use std::time::Duration;
 
+use leasehold_consensus::clock::deadline_after;
 use leasehold_platform::random;
 use rand::RngExt;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use self::abandon::AbandonQueue;
@@ -70,6 +73,8 @@ pub(crate) struct LockCalls {
     cancel_queue: CancelQueue,
     abandon_queue: AbandonQueue,
     renewal_batcher: RenewalBatcher,
+    /// The first of the ticks at which long polls end.
+    started_at: Instant,
 }
 
 impl LockCalls {
@@ -103,6 +108,7 @@ impl LockCalls {
             cancel_queue,
             abandon_queue,
             renewal_batcher,
+            started_at: deadline_after(Duration::ZERO),
         })
     }
 
