@@ -1,12 +1,16 @@
 //! `Lock` calls with a request id: their repeats, their `Unlock`, and what remains if they break off. The clock is
 //! virtual.
 
+use std::num::NonZero;
 use std::time::Duration;
 
 use leasehold_consensus::clock::deadline_after;
 use leasehold_frontend::FrontendOptions;
 use leasehold_proto::v1;
 use leasehold_proto::v1::mutex_service_client::MutexServiceClient;
+use leasehold_state_machine::{
+    Acquire, Hold, LeaseRequest, LockCall, LockCallId, LockRequest, Mode, Operation, RequestId, Wait,
+};
 use tokio::time::sleep;
 use tonic::{Code, Status};
 
@@ -161,6 +165,24 @@ async fn waits_of_a_removed_member_are_cleaned_up() {
     leader.node.remove(follower.node.id(), true, deadline_after(leader.node.election_timeout())).await.unwrap();
     // Without cleanup, the waits would last for 30 s.
     sleep(Duration::from_secs(5)).await;
+    assert_eq!(leader.queue_length("a"), 1);
+
+    // A removed node can send commands until it exits, so one cleanup is not enough.
+    let acquire = Acquire {
+        request: RequestId { client: u64::MAX / 3, counter: u64::MAX / 5 },
+        attempt: 1,
+        namespace: "default".into(),
+        locks: vec![LockRequest { name: "a".into(), mode: Mode::Exclusive }],
+        owner: "late".into(),
+        lease: LeaseRequest::Hold { ttl_ms: 30_000 },
+        wait: Wait::For { wait_ms: 30_000 },
+        ..Acquire::default()
+    };
+    let call = LockCall { id: LockCallId(NonZero::<u64>::MIN), node: follower.node.id() as u32, is_resumed: false };
+    let late = Operation::Hold(Hold { acquire, token: None, call: Some(call) });
+    let outcome = leader.node.submit(late, deadline_after(Duration::from_secs(5))).await;
+    assert_eq!(leader.queue_length("a"), 2, "{outcome:?}");
+    sleep(Duration::from_secs(10)).await;
     assert_eq!(leader.queue_length("a"), 1);
     unlock(leader, &holder.handle).await.unwrap();
     with_timeout(behind).await.unwrap().unwrap();
