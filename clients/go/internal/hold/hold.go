@@ -234,9 +234,9 @@ func (h *Hold) removeCall(c *call, now time.Duration) {
 }
 
 // endLossPollUnlessBeside ends a loss poll on another connection than the one that has just responded. Nothing checks that it is alive.
-func (h *Hold) endLossPollUnlessBeside(answered *call) {
+func (h *Hold) endLossPollUnlessBeside(completed *call) {
 	for _, c := range h.calls {
-		if c.request == h.machine.lossPoll && !h.client.transport.ShareConnection(&c.Call, &answered.Call) {
+		if c.request == h.machine.lossPoll && !h.client.transport.ShareConnection(&c.Call, &completed.Call) {
 			h.machine.endLossPoll()
 		}
 	}

@@ -86,7 +86,7 @@ type stateMachine struct {
 	lastCompleted *request   // the newest request, if it succeeded; determines when the next one is due
 	sendAt        time.Duration
 
-	// The request that a node answers once the locks are lost. It is not in inFlight, and never times out.
+	// The request to which a node responds once the locks are lost. It is not in inFlight, and never times out.
 	lossPoll   *request
 	lossPollAt time.Duration // when to open one; never until the next successful renewal
 

@@ -30,7 +30,7 @@ export interface ConnectionListener {
   dialingIsSlow(): void;
   /** Called if the upgrade is slow, with the requests that were waiting for it. The upgrade continues. */
   stalled(requests: readonly Request[]): void;
-  /** Called after each message, unless the connection is retired. `hasRelease` is whether the message has answered a release. */
+  /** Called after each message, unless the connection is retired. `hasRelease` is whether the message responds to a release. */
   reportedRole(connection: Connection, isLeader: boolean, hasRelease: boolean, now: number): void;
   responded(connection: Connection, request: Request, response: Response, now: number): void;
   /** Called when a ping gets no response, or the node cannot serve requests. The connection then fails its requests and reads. */

@@ -86,7 +86,7 @@ export class Hold {
   #sendAt: number;
   /** The most recent request, if it succeeded. The next request is scheduled relative to it. */
   #lastCompleted: Attempt | undefined;
-  /** The request that a node answers once the locks are lost. It is not in `#pending`, and never times out. */
+  /** The request to which a node responds once the locks are lost. It is not in `#pending`, and never times out. */
   #lossPoll: Attempt | undefined;
   /** When to open a loss poll. Never until the next successful renewal. */
   #lossPollAt = NEVER;

@@ -195,8 +195,12 @@ fn index_request_endings<'a>(
     for record in records {
         let Some(request) = ended_request(record) else { continue };
         let ending: &mut &Record = endings.entry(request).or_insert(record);
-        // A cancel of `LockService` ends only the attempts before it, so the last one counts.
-        if (record.completed_at < ending.completed_at) == (record.api != Api::LockService) {
+        let counts = match record.api {
+            // Its cancel ends only the attempts before it, so the last one counts.
+            Api::LockService => record.completed_at >= ending.completed_at,
+            Api::MutexService | Api::Hold => record.completed_at < ending.completed_at,
+        };
+        if counts {
             *ending = record;
         }
     }

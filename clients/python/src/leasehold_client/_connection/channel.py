@@ -43,7 +43,7 @@ class ChannelOwner(Protocol):
     def on_retired(self, channel: Channel) -> None: ...
 
     def on_role(self, channel: Channel, is_leader: bool, has_release: bool, now: float) -> None:
-        """Reports the role in a message. `has_release` is whether the message answers a release."""
+        """Reports the role in a message. `has_release` is whether the message responds to a release."""
 
     def on_upgrade_failure(self, calls: list[Call]) -> None:
         """Takes over the calls that were waiting for a failed or slow upgrade."""
@@ -218,8 +218,8 @@ class Channel:
         if not self.is_open:
             self._open(now)
         if not self._is_retired:
-            answered = (self.calls.get(number) for number, _, _ in responses)
-            has_release = any(call is not None and call.request.path == RELEASE_PATH for call in answered)
+            completed = (self.calls.get(number) for number, _, _ in responses)
+            has_release = any(call is not None and call.request.path == RELEASE_PATH for call in completed)
             owner.on_role(self, message.get("leader") is True, has_release, now)
         last_sent_at, has_succeeded, ping_error = -math.inf, False, None
         for number, status, body in responses:

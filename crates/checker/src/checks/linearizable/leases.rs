@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::super::facts::{Facts, LeaseHistory};
+use super::super::unseen_requests::FOREVER;
 use crate::clock::Moment;
 use crate::history::{Call, Record, Response};
 
@@ -42,7 +43,7 @@ impl<'a> LeaseIndex<'a> {
 
     /// Returns the earliest time at which the lease may have been closed by a call that did not report success.
     pub(super) fn earliest_close(&self, lease: &str) -> Moment {
-        self.get(lease).and_then(|lease| lease.earliest_close).unwrap_or(Moment(u64::MAX))
+        self.get(lease).and_then(|lease| lease.earliest_close).unwrap_or(FOREVER)
     }
 }
 

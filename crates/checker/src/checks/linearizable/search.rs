@@ -16,6 +16,7 @@
 
 use std::collections::HashSet;
 
+use super::super::unseen_requests::FOREVER;
 use super::model::{Holder, LockModel, Operation};
 use crate::clock::Moment;
 
@@ -136,7 +137,7 @@ impl<'a> Search<'a> {
         let mut order: Vec<(Moment, bool, usize)> = Vec::with_capacity(2 * operations.len());
         for (operation_index, interval) in operations.iter().enumerate() {
             order.push((interval.begin, false, operation_index));
-            let end = interval.end.unwrap_or(Moment(u64::MAX));
+            let end = interval.end.unwrap_or(FOREVER);
             order.push((end.max(interval.begin), true, operation_index));
         }
         order.sort_unstable();

@@ -92,7 +92,7 @@ impl<'a> Caller<'a> {
         request
     }
 
-    /// Repeats the request until it is granted or the caller gives up. Calls that have not ended stay in `open`.
+    /// Repeats the request until it is granted or the caller stops trying. Calls that have not ended stay in `open`.
     async fn acquire<'r>(&mut self, request: &'r Request, open: &mut OpenCalls<'r>) -> Option<HeldLock>
     where
         'a: 'r,

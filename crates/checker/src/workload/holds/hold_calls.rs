@@ -57,7 +57,7 @@ fn classify(step: Step<'_>, CallResponse { status, body, .. }: &CallResponse) ->
             State::Held { locks: [HeldLock { token, slot }], ttl_ms } => {
                 Reply::Held(Grant { token: token.parse().ok()?, handle: String::new(), slot, valid_for_ms: ttl_ms })
             }
-            // A later call has superseded this try-lock, which therefore says nothing about the lock.
+            // A later call has superseded this try-lock, which therefore shows nothing about the lock.
             State::Waiting if matches!(step, Step::Acquire { wait_ms: None }) => return None,
             State::Waiting | State::Refused => Reply::Busy,
             State::Lost => Reply::Lost,

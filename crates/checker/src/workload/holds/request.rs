@@ -49,7 +49,7 @@ pub(super) struct Grant {
     pub(super) valid_for_ms: u64,
 }
 
-/// The results that the manual tells apart.
+/// The results that the manual distinguishes.
 pub(super) enum Reply {
     Held(Grant),
     Busy,

@@ -180,7 +180,7 @@ public final class Cluster {
 
     /**
      * Handles the {@code leader} field of a message. Only a client that releases locks gains from the leader, so a
-     * follower's role counts only if the message answers a release.
+     * follower's role counts only if the message responds to a release.
      */
     void onRole(Connection connection, boolean isLeader, boolean hasRelease, long now) {
         var previous = pool.current();
