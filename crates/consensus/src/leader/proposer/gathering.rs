@@ -12,6 +12,9 @@
 //! so the expected number rises until a wait runs out. If a few clients hold their locks for less than the longest wait,
 //! none runs out, but they would all wait for the slowest, and the rate shows that.
 //!
+//! In the published comparison, this gives 16 callers of a Redis library at the leader 1.5 times the rate. The Go client
+//! and plain gRPC to all nodes gain nothing beyond the noise.
+//!
 //! The mean latency inside the leader does not work as the second condition: gathered commands spend as long there as
 //! others, and the gain is on their way back.
 
