@@ -65,7 +65,7 @@ func (l *Lock) run(work func(context.Context) error) (err error) {
 //
 // The context passed to lead is the lock's context: it is canceled when leadership is lost (see [Lock.Context]), and [FromContext]
 // returns the lock and thus its fencing token. Elect keeps campaigning while the cluster is unavailable. It stops when ctx is done or the
-// cluster rejects the request.
+// cluster rejects the request, as it does once someone has cancelled the wait.
 func (l *Locks) Elect(ctx context.Context, name string, lead func(context.Context) error, options ...Option) error {
 	for {
 		lock, err := l.Acquire(ctx, name, options...)

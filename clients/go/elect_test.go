@@ -2,6 +2,7 @@ package leasehold
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log/slog"
 	"net/http"
@@ -56,4 +57,21 @@ func TestElectResignsWhenCallbackPanics(t *testing.T) {
 	locks := newTestFake(t).Client(Config{})
 	defer func() { wantEqual(t, []any{recover(), get(t, locks, "scheduler").IsFree()}, []any{"a bug", true}) }()
 	locks.Elect(testContext(t), "scheduler", func(context.Context) error { panic("a bug") })
+}
+
+func TestElectStopsWhenItsWaitIsCancelled(t *testing.T) {
+	for status, body := range map[int]string{
+		http.StatusConflict: `{"reason":"WAIT_CANCELLED","message":"the wait for scheduler was cancelled"}`,
+		http.StatusOK:       `{"state":"lost","reason":"released"}`,
+	} {
+		locks := New(Config{Nodes: []string{serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.WriteHeader(status)
+			fmt.Fprint(w, body)
+		})}})
+		defer locks.Close()
+		err := locks.Elect(testContext(t), "scheduler", func(context.Context) error { return nil })
+		if rejected, ok := errors.AsType[*RejectedError](err); !ok || rejected.Reason != "WAIT_CANCELLED" {
+			t.Errorf("after %s: got %v", body, err)
+		}
+	}
 }

@@ -30,8 +30,8 @@ var errEmptyName = errors.New("leasehold: a lock name must not be empty")
 type HeldError struct {
 	// Name is the name of the unavailable lock.
 	Name string
-	// Holders lists the current holders. It is empty if [MaxWait] elapsed, and may be empty during a [LockDelay] or [MinHold], or if
-	// the lock is about to be granted to the first waiter.
+	// Holders lists the current holders. It is empty if [MaxWait] elapsed, and may be empty during a [LockDelay] or [MinHold], if the
+	// lock is about to be granted to the first waiter, or if the limit that the cluster stores for it is too low.
 	Holders []Holder
 	// Waiters is the length of the queue or, if [MaxWait] elapsed, the number of waiters ahead of this request.
 	Waiters int
@@ -151,8 +151,8 @@ func (e *DeadlockError) Is(target error) bool { return target == ErrDeadlock }
 // RejectedError means that the cluster rejected the request. Retrying will not help.
 type RejectedError struct {
 	Names []string
-	// Reason is a machine-readable code, such as ACCESS_DENIED or LIMIT_REACHED. See docs/reference/errors.md in the Leasehold
-	// repository.
+	// Reason is a machine-readable code, such as ACCESS_DENIED, or WAIT_CANCELLED if someone has removed the request from the queue. See
+	// docs/reference/errors.md in the Leasehold repository.
 	Reason  string
 	Message string
 }

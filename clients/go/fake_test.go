@@ -20,3 +20,31 @@ func TestMakeBusyEvictsHolderAndBlocksWaitersUntilFreed(t *testing.T) {
 	free()
 	wantEqual(t, fake.Lose("orders"), true)
 }
+
+func TestFakeGrantsByPriorityThenArrival(t *testing.T) {
+	ctx, fake := testContext(t), newTestFake(t)
+	locks, free := fake.Client(Config{}), fake.MakeBusy("deploy")
+	granted, done := make(chan int, 4), make(chan error, 4)
+	for i, priority := range []int{-1, 0, 7, 7} {
+		go func() {
+			done <- locks.Do(ctx, "deploy", func(context.Context) error { granted <- i; return nil }, Priority(priority))
+		}()
+		waitForLock(t, locks, "deploy", func(info LockInfo) bool { return info.Waiters == i+1 })
+	}
+	free()
+	for _, want := range []int{2, 3, 1, 0} {
+		wantEqual(t, receive(t, "a grant", granted), want)
+		must(t, receive(t, "a release", done))
+	}
+}
+
+func TestFakeNamesTheSlotsOfEachLock(t *testing.T) {
+	locks := newTestFake(t).Client(Config{})
+	lock := acquire(t, locks, "gpus", Permits(2, 4), And("disks", Permits(1, 4)), And("model"))
+	wantEqual(t, [][]int{lock.Slots(), lock.SlotsOf("disks"), lock.SlotsOf("model")}, [][]int{{0, 1}, {0}, nil})
+	_, hasOneGPU := lock.Slot()
+	_, hasOneDisk := lock.SlotOf("disks")
+	wantEqual(t, []bool{hasOneGPU, hasOneDisk}, []bool{false, true})
+	lock.Slots()[0] = 9
+	wantEqual(t, lock.Slots(), []int{0, 1})
+}

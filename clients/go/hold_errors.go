@@ -25,14 +25,21 @@ func (holdErrors) Unconfirmed(h *hold.Hold) error {
 	return fmt.Errorf("leasehold: releasing %s: %w: the lock will expire within %s", strings.Join(h.Names, ", "), ErrUnavailable, h.TTL())
 }
 
+// priorityHint is conditional, because a node rejects an unknown field with the same reason as an invalid one.
+const priorityHint = `if "priority" is not a known field, upgrade the nodes: version 0.7.0 has no priorities`
+
 // acquireError returns the error that explains why the locks were not granted.
-func acquireError(h *hold.Hold, outcome *hold.Outcome) error {
+func acquireError(h *hold.Hold, outcome *hold.Outcome, priority int) error {
 	response, names := &outcome.Response, strings.Join(h.Names, ", ")
 	switch state, reason := outcome.State, outcome.Reason; {
 	case state == hold.Failed && reason == "unreachable":
 		return fmt.Errorf("leasehold: %s: %w: %s", names, ErrUnavailable, outcome.Failure)
 	case state == hold.Failed:
-		return rejection(response, h.Names...)
+		err := rejection(response, h.Names...)
+		if priority != 0 && err.Reason == "INVALID_FIELD" {
+			err.Message += "; " + priorityHint
+		}
+		return err
 	case state == hold.Refused && reason == "deadlock":
 		err := &DeadlockError{Name: names}
 		for _, wait := range response.Cycle {

@@ -62,14 +62,23 @@ func (l *Lock) Tokens() map[string]int64 {
 }
 
 // Slot returns the number of this permit, from 0 to the semaphore's limit minus 1. No other holder has the same number, and it does not
-// change while the lock is held. ok is false unless the lock was acquired with [Permits] and a count of 1.
+// change while the lock is held. ok is false unless the lock was acquired with [Permits] and a count of 1. If the cluster stores a
+// limit for the lock, the number can exceed the limit in the request.
 func (l *Lock) Slot() (slot int, ok bool) { return l.SlotOf(l.locks[0].Name) }
 
 // SlotOf is like [Lock.Slot] for one of several locks acquired together.
 func (l *Lock) SlotOf(name string) (slot int, ok bool) {
-	slot, ok = l.claim.grant.Slots[name]
-	return slot, ok
+	if slots := l.claim.grant.Slots[name]; len(slots) == 1 {
+		return slots[0], true
+	}
+	return 0, false
 }
+
+// Slots returns one [Lock.Slot] for each permit, in ascending order. It is empty unless the lock was acquired with up to 256 [Permits].
+func (l *Lock) Slots() []int { return l.SlotsOf(l.locks[0].Name) }
+
+// SlotsOf is like [Lock.Slots] for one of several locks acquired together.
+func (l *Lock) SlotsOf(name string) []int { return slices.Clone(l.claim.grant.Slots[name]) }
 
 // Err returns nil while the lock is held, and afterward a [*LostError] or [ErrReleased]. It only checks the local clock, so it is cheap
 // enough to call before each write.
@@ -191,7 +200,7 @@ func (l *Locks) newLock(ctx context.Context, h *hold.Hold, spec *acquireSpec) (*
 	c := &claim{client: l, hold: h, cancel: cancel, startedAt: spec.startedAt}
 	if outcome := h.Claim(c, spec.maxHold); outcome != nil {
 		cancel(nil)
-		return nil, acquireError(h, outcome)
+		return nil, acquireError(h, outcome, spec.Priority)
 	}
 	lock := &Lock{claim: c, locks: spec.Locks, tokens: c.grant.Tokens, parent: ctx}
 	lock.ctx = lockContext{inner, lock}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/hex"
 	"encoding/json"
+	"slices"
 	"time"
 
 	"leasehold/internal/connection"
@@ -39,8 +40,21 @@ type Grant struct {
 	Mode string
 	// Permits and Limit are 0 unless the mode is "permits".
 	Permits, Limit int
-	// Slot is nil if the grant has no slot. See [Lock.Slot].
+	// Slot is nil unless the grant is exactly one permit. See [Lock.Slot].
 	Slot *int
+
+	slots *[]int // a pointer, so that Grant is comparable
+}
+
+// Slots returns the slot of each permit. See [Lock.Slots].
+func (g Grant) Slots() []int {
+	switch {
+	case g.Slot != nil:
+		return []int{*g.Slot}
+	case g.slots != nil:
+		return slices.Clone(*g.slots)
+	}
+	return nil
 }
 
 // HolderInfo describes a holder of a lock, or the leader of an election.
@@ -110,6 +124,7 @@ type lockJSON struct {
 	DelayLeft             float64 `json:"delay_left_ms"`
 	Holders, Reservations []struct {
 		Grant
+		Slots           *[]int
 		Value, Metadata string
 		ValueHex        string  `json:"value_hex"`
 		MinHold         float64 `json:"min_hold_ms"`
@@ -123,12 +138,14 @@ func (j lockJSON) isComplete() bool { return j.Holders != nil && j.Revision != "
 func (j lockJSON) info() LockInfo {
 	info := LockInfo{Name: j.Name, HolderCount: j.HolderCount, Waiters: j.WaiterCount, DelayLeft: connection.Milliseconds(j.DelayLeft)}
 	for _, h := range j.Holders {
+		h.slots = h.Slots
 		info.Holders = append(info.Holders, HolderInfo{
 			Grant: h.Grant, Value: decodeValue(h.Value, h.ValueHex), Metadata: h.Metadata,
 			MinHold: connection.Milliseconds(h.MinHold), HeldFor: connection.Milliseconds(h.Held), Remaining: connection.Milliseconds(h.Left),
 		})
 	}
 	for _, r := range j.Reservations {
+		r.slots = r.Slots
 		info.Reservations = append(info.Reservations, Reservation{r.Grant, connection.Milliseconds(r.Left)})
 	}
 	return info

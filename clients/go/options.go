@@ -43,6 +43,14 @@ func MaxWait(wait time.Duration) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.maxWait = max(wait, 0) })
 }
 
+// Priority queues the request ahead of all waiters with a lower priority. It ranges from -1,000 to 1,000, and the default is 0. It never
+// displaces a holder, and waiters with a lower priority can starve.
+func Priority(priority int) Option {
+	return optionFunc(func(spec *acquireSpec) { spec.Priority = priority })
+}
+
+const priorityMax = 1000
+
 // Owner sets the owner name shown to other clients, overriding the one in [Config].
 func Owner(name string) Option {
 	return optionFunc(func(spec *acquireSpec) { spec.Owner = name })
@@ -109,7 +117,8 @@ func (m Mode) applyTo(lock *connection.Lock) {
 // Shared returns the mode that lets several clients, such as readers, hold the lock concurrently.
 func Shared() Mode { return Mode{name: "shared"} }
 
-// Permits returns the mode that takes count permits from a semaphore with limit permits in total. All clients must use the same limit.
+// Permits returns the mode that takes count permits from a semaphore with limit permits in total. All clients must use the same limit,
+// unless the cluster stores one for the lock, which then applies instead.
 func Permits(count, limit int) Mode { return Mode{name: "permits", permits: count, limit: limit} }
 
 // And adds another lock to the request. The locks are acquired atomically: either all or none.
@@ -151,6 +160,9 @@ func (spec *acquireSpec) validate() error {
 	}
 	if spec.maxHold < time.Millisecond {
 		return fmt.Errorf("leasehold: MaxHold %s is less than 1ms: use a positive number times a unit, such as time.Second", spec.maxHold)
+	}
+	if spec.Priority < -priorityMax || spec.Priority > priorityMax {
+		return fmt.Errorf("leasehold: Priority %d is not between %d and %d", spec.Priority, -priorityMax, priorityMax)
 	}
 	if !utf8.ValidString(spec.Value) {
 		return errors.New("leasehold: the value is not valid UTF-8: encode binary data, for example as base64")

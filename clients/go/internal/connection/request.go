@@ -37,6 +37,7 @@ type Params struct {
 	Locks                             []Lock
 	Namespace, Owner, Metadata, Value string
 	MinHold, LockDelay                time.Duration
+	Priority                          int
 	TTL                               time.Duration // not encoded, because a queued hold may request less
 }
 
@@ -95,6 +96,7 @@ func (p *Params) Encode() []byte {
 	b = appendOptionalString(b, `,"owner":`, p.Owner)
 	b = appendOptionalString(b, `,"metadata":`, p.Metadata)
 	b = appendOptionalString(b, `,"value":`, p.Value)
+	b = appendOptionalInt(b, `,"priority":`, int64(p.Priority))
 	b = appendOptionalInt(b, `,"min_hold_ms":`, p.MinHold.Milliseconds())
 	return appendOptionalInt(b, `,"lock_delay_ms":`, p.LockDelay.Milliseconds())
 }

@@ -14,12 +14,12 @@ import (
 type Response struct {
 	Status int `json:"-"`
 
-	State    string         `json:"state"`
-	TTL      float64        `json:"ttl_ms"`
-	Ahead    int            `json:"ahead"`
-	Released *bool          `json:"released"`
-	Tokens   []int64        `json:"-"` // in request order; nil if any token is missing or invalid
-	Slots    map[string]int `json:"-"` // by lock name; nil if no lock has a slot
+	State    string           `json:"state"`
+	TTL      float64          `json:"ttl_ms"`
+	Ahead    int              `json:"ahead"`
+	Released *bool            `json:"released"`
+	Tokens   []int64          `json:"-"` // in request order; nil if any token is missing or invalid
+	Slots    map[string][]int `json:"-"` // by lock name; nil if no lock has a slot
 
 	// Details of why a hold was refused, lost or rejected.
 	Reason  string `json:"reason"`
@@ -48,6 +48,7 @@ func ParseResponse(status int, body []byte) Response {
 		Locks []struct {
 			Name, Token string
 			Slot        json.Number
+			Slots       []int
 		}
 	}
 	// Ignore fields of an unexpected type and keep the rest.
@@ -64,10 +65,13 @@ func ParseResponse(status int, body []byte) Response {
 		}
 		parsed.Tokens = append(parsed.Tokens, token)
 		if slot, err := strconv.Atoi(string(lock.Slot)); err == nil {
+			lock.Slots = []int{slot} // a node of 0.7.0 sends only this field
+		}
+		if len(lock.Slots) > 0 {
 			if parsed.Slots == nil {
-				parsed.Slots = map[string]int{}
+				parsed.Slots = map[string][]int{}
 			}
-			parsed.Slots[lock.Name] = slot
+			parsed.Slots[lock.Name] = lock.Slots
 		}
 	}
 	return parsed.Response

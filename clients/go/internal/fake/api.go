@@ -30,6 +30,7 @@ type request struct {
 	ID, Owner, Metadata, Value string
 	Name, Prefix               string
 	Locks                      []*claim
+	Priority                   int
 	After                      *int   `json:"after,string"`
 	WaitMs                     *int64 `json:"wait_ms"`
 	TTLMs                      int64  `json:"ttl_ms"`
@@ -244,7 +245,7 @@ func (c *Cluster) waitUntil(ctx context.Context, isReady func() bool) {
 func (c *Cluster) list(prefix string) object {
 	var names []string
 	for name, l := range c.locks {
-		if strings.HasPrefix(name, prefix) && !l.admits(&claim{Mode: "exclusive"}) {
+		if strings.HasPrefix(name, prefix) && l.isInUse() {
 			names = append(names, name)
 		}
 	}
@@ -281,7 +282,7 @@ func describeGrants(claims []*claim, endsAt func(*hold) time.Time) []object {
 	for _, c := range claims {
 		h := c.hold
 		grants = append(grants, object{
-			"token": strconv.FormatInt(c.Token, 10), "mode": c.Mode, "permits": c.Permits, "limit": c.Limit, "slot": c.Slot,
+			"token": strconv.FormatInt(c.Token, 10), "mode": c.Mode, "permits": c.Permits, "limit": c.Limit, "slot": c.Slot, "slots": c.Slots,
 			"owner": h.Owner, "metadata": h.Metadata, "value": h.Value, "min_hold_ms": h.MinHoldMs,
 			"held_ms": time.Since(h.grantedAt).Milliseconds(), "left_ms": millisecondsUntil(endsAt(h)),
 		})

@@ -9,11 +9,14 @@ import (
 	"time"
 )
 
+// A grant of more permits has no slots (M108).
+const slotsMax = 256
+
 // Cluster is the state of all locks. It is safe for concurrent use.
 type Cluster struct {
 	mu        sync.Mutex
 	holds     map[string]*hold // by id; includes ended holds, so that a delayed request acquires nothing
-	queue     []*hold
+	queue     []*hold          // by priority, then by arrival (M148), like the waiters of each lock
 	locks     map[string]*lock
 	events    []event // revision N is the state after the first N events
 	lastToken int64
@@ -40,6 +43,7 @@ type claim struct {
 	Limit   int    `json:"limit,omitempty"`
 	Token   int64  `json:"token,string,omitempty"`
 	Slot    *int   `json:"slot,omitempty"`
+	Slots   []int  `json:"slots,omitempty"`
 	hold    *hold
 }
 
@@ -105,9 +109,14 @@ func (c *Cluster) lock(name string) *lock {
 // occupants returns the lock's holders and reservations.
 func (l *lock) occupants() []*claim { return append(slices.Clone(l.holders), l.reservations...) }
 
-// waitersAhead returns the part of the queue before wanted: all of it, if wanted is not queued.
+func (l *lock) isInUse() bool {
+	return len(l.holders)+len(l.reservations)+len(l.waiters) > 0 || time.Now().Before(l.delayEndsAt)
+}
+
+// waitersAhead returns the part of the queue before wanted, or before the position at which it would be queued (M9).
 func (l *lock) waitersAhead(wanted *claim) []*claim {
-	if i := slices.Index(l.waiters, wanted); i >= 0 {
+	isNotAhead := func(other *claim) bool { return other == wanted || other.hold.Priority < wanted.hold.Priority }
+	if i := slices.IndexFunc(l.waiters, isNotAhead); i >= 0 {
 		return l.waiters[:i]
 	}
 	return l.waiters
@@ -126,12 +135,14 @@ func (l *lock) admits(wanted *claim) bool {
 	return !time.Now().Before(l.delayEndsAt)
 }
 
-func (l *lock) lowestFreeSlot() *int {
-	slot, occupants := 0, l.occupants()
-	for slices.ContainsFunc(occupants, func(other *claim) bool { return other.Slot != nil && *other.Slot == slot }) {
-		slot++
+func (l *lock) lowestFreeSlots(count int) (slots []int) {
+	occupants := l.occupants()
+	for slot := 0; len(slots) < count; slot++ {
+		if !slices.ContainsFunc(occupants, func(other *claim) bool { return slices.Contains(other.Slots, slot) }) {
+			slots = append(slots, slot)
+		}
 	}
-	return &slot
+	return slots
 }
 
 // firstBlocked returns the first of h's claims that cannot be granted now, or nil.
@@ -146,9 +157,10 @@ func (c *Cluster) firstBlocked(h *hold) *claim {
 
 func (c *Cluster) enqueue(h *hold) {
 	c.queue = append(c.queue, h)
+	slices.SortStableFunc(c.queue, func(a, b *hold) int { return b.Priority - a.Priority })
 	for _, claim := range h.Locks {
 		l := c.lock(claim.Name)
-		l.waiters = append(l.waiters, claim)
+		l.waiters = slices.Insert(l.waiters, len(l.waitersAhead(claim)), claim)
 		c.emit("queued", claim, "")
 	}
 }
@@ -167,8 +179,11 @@ func (c *Cluster) grant(h *hold) {
 		l := c.lock(claim.Name)
 		c.lastToken++
 		claim.Token = c.lastToken
+		if claim.Permits <= slotsMax {
+			claim.Slots = l.lowestFreeSlots(claim.Permits)
+		}
 		if claim.Permits == 1 {
-			claim.Slot = l.lowestFreeSlot()
+			claim.Slot = &claim.Slots[0]
 		}
 		l.waiters, l.holders = without(l.waiters, claim), append(l.holders, claim)
 		c.emit("granted", claim, "")

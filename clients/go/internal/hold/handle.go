@@ -26,7 +26,7 @@ type Owner interface {
 // Grant describes the locks of a hold.
 type Grant struct {
 	Tokens []int64
-	Slots  map[string]int
+	Slots  map[string][]int
 }
 
 // Outcome explains why a hold has no locks.

@@ -63,7 +63,7 @@ type stateMachine struct {
 	reason        string              // why the hold reached a final state
 	response      connection.Response // the last response that reported a queue position or a final state
 	tokens        []int64
-	slots         map[string]int
+	slots         map[string][]int
 	localDeadline time.Duration // the locks are held until this time unless renewed
 	startedAt     time.Duration // when the first request was sent, or the last pause ended
 	isDone        bool          // no more requests will be sent
@@ -424,7 +424,15 @@ func (m *stateMachine) onHoldResponse(r *request, resp connection.Response, now 
 	return true
 }
 
+// cancelReasons are the losses that mean, for a waiting hold, that someone has ended it on purpose.
+var cancelReasons = []string{"released", "cancelled", "lease_closed"}
+
 func (m *stateMachine) onLoss(resp connection.Response, now time.Duration) {
+	if m.state == Waiting && slices.Contains(cancelReasons, resp.Reason) {
+		m.response = connection.Response{Reason: "WAIT_CANCELLED", Message: "the wait was cancelled"}
+		m.terminate(Failed, m.response.Reason, now, false)
+		return
+	}
 	m.response = resp
 	m.terminate(Lost, cmp.Or(resp.Reason, "unknown"), now, false)
 }
