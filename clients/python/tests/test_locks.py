@@ -31,6 +31,26 @@ class BlockingLockTest(unittest.TestCase):
             self.assertEqual(lock.left, 0)
             self.assertRaisesRegex(LockLost, "lost orders: already released", lock.check)
 
+    def test_fake_grants_by_priority_then_arrival(self):
+        self.locks.make_busy("deploy")
+        granted = []
+        with ThreadPoolExecutor(4) as threads:
+            for number, priority in enumerate([-1, 0, 7, 7]):
+                threads.submit(self.locks.lock("deploy", priority=priority, timeout=TIMEOUT_S)(granted.append), number)
+                wait_until(lambda: self.locks.get("deploy").waiter_count > number)
+            self.locks.make_free("deploy")
+        self.assertEqual(granted, [2, 3, 1, 0])
+
+    def test_priority_must_be_an_integer(self):
+        for priority in 1.5, "1", True:
+            self.assertRaisesRegex(TypeError, "priority=.*expected an integer", self.locks.lock, "deploy", priority=priority)
+
+    def test_fake_names_the_slots_of_each_lock(self):
+        with self.locks.lock(permits("gpus", 2, limit=4), permits(7, limit=4), "model") as lock:
+            self.assertEqual([lock.slots_of(name) for name in ("gpus", 7, "model")], [(0, 1), (0,), ()])
+            self.assertEqual(lock.slots, {"7": 0})
+            self.assertRaisesRegex(LeaseholdError, "'typo' is not one of the acquired locks", lock.slots_of, "typo")
+
     def test_lost_lock_object_is_reusable_only_after_its_release(self):
         lock = self.locks.lock("orders")
         lock.acquire()

@@ -3,6 +3,8 @@
 import math
 from collections.abc import Hashable, Mapping
 
+PRIORITY_MAX = 1_000
+
 Name = str | int
 Named = Name | Mapping[str, object]
 """A lock name, or the result of `shared` or `permits`."""
@@ -14,7 +16,7 @@ def shared(name: Name) -> Named:
 
 
 def permits(name: Name, count: int = 1, *, limit: int) -> Named:
-    """Requests `count` permits of the semaphore `name`, which has `limit` in total."""
+    """Requests `count` permits of the semaphore `name`, which has `limit` in total, unless the cluster stores another limit for it."""
     return {"name": name, "permits": count, "limit": limit}
 
 
@@ -57,6 +59,14 @@ def check_seconds(**times: float) -> None:
             _ = time >= 0
         except TypeError:
             raise TypeError(f"{name}={time!r}: expected a number of seconds") from None
+
+
+def check_priority(priority: int) -> int:
+    if not isinstance(priority, int) or isinstance(priority, bool):
+        raise TypeError(f"priority={priority!r}: expected an integer")
+    if abs(priority) > PRIORITY_MAX:
+        raise ValueError(f"priority={priority}: expected {-PRIORITY_MAX} to {PRIORITY_MAX}")
+    return int(priority)
 
 
 def check_ttl(ttl: float) -> float:

@@ -41,12 +41,13 @@ class AsyncLocks(BaseLocks):
         value: str = "",
         reentrant: bool = False,
         max_hold: float | None = None,
+        priority: int = 0,
     ) -> AsyncLock:
         """Describes a lock, or several to acquire atomically. Use it in `async with`, as a decorator, or via `acquire` and `release`.
 
         Call it for each use. `Locks.lock` describes the options.
         """
-        return AsyncLock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant, max_hold)
+        return AsyncLock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant, max_hold, priority)
 
     async def get(self, name: Name) -> LockInfo:
         """Reads the state of a lock without acquiring it."""

@@ -9,7 +9,18 @@ from contextlib import suppress
 from typing import Any
 
 from ._actor import Actor, current_actor, current_task_actor, current_thread_actor
-from ._arguments import Named, check_seconds, check_ttl, covered_locks, lock_key, lock_name, normalize_lock
+from ._arguments import (
+    Name,
+    Named,
+    check_priority,
+    check_seconds,
+    check_ttl,
+    covered_locks,
+    lock_key,
+    lock_name,
+    normalize_lock,
+    normalize_name,
+)
 from ._client import BaseLocks
 from ._common.latch import Latch
 from ._common.log import log
@@ -53,6 +64,7 @@ class BaseLock:
         value: str = "",
         reentrant: bool = False,
         max_hold: float | None = None,
+        priority: int = 0,
     ) -> None:
         if not names:
             raise ValueError("missing lock name, as in locks.lock('orders')")
@@ -76,6 +88,7 @@ class BaseLock:
         self._metadata, self._lock_delay, self._at_least = metadata, lock_delay, at_least
         self._min_hold, self._value, self._is_reentrant = min_hold, value, reentrant
         self._max_hold = max_hold if max_hold and max_hold <= TIMEOUT_S_MAX else math.inf
+        self._priority = check_priority(priority) if priority else 0
         self._holds: list[Hold] = []
         self._blocks: list[int] = []
         """The thread or task of each running `with` block of this object, as an `Actor.number`."""
@@ -113,17 +126,24 @@ class BaseLock:
     def slot(self) -> int:
         """The number of the permit, from 0 to `limit - 1`. No other holder of the semaphore has the same one.
 
-        Raises LeaseholdError unless the grant is exactly one permit.
+        If the cluster stores a limit for the lock, the number can exceed the limit in the request. Raises LeaseholdError unless the grant
+        is exactly one permit.
         """
         for slot in self.slots.values():
             return slot
-        raise LeaseholdError(f"{self}: the grant has no slot: request exactly one permit")
+        raise LeaseholdError(f"{self}: the grant has no slot: request exactly one permit, or use slots_of(name)")
 
     @property
     def slots(self) -> Mapping[str, int]:
-        """The slots by name, for the locks that have one."""
-        slots = hold.slots if (hold := self._caller_hold()) else {}
-        return {name: slots[name] for name in self.tokens if name in slots}
+        """The `slot` of each lock that is exactly one permit, by name. For several permits, use `slots_of`."""
+        return {name: slots[0] for name, slots in self._slots_by_name().items() if len(slots) == 1}
+
+    def slots_of(self, name: Name) -> tuple[int, ...]:
+        """Returns one `slot` for each permit of the semaphore `name`, in ascending order. Only a grant of up to 256 permits has any."""
+        slots = self._slots_by_name().get(normalize_name(name))
+        if slots is None:
+            raise LeaseholdError(f"{name!r} is not one of the acquired locks: {self}")
+        return slots
 
     @property
     def left(self) -> float:
@@ -154,6 +174,10 @@ class BaseLock:
     def _caller_hold(self) -> Hold | None:
         """Returns the hold whose token and state the calling thread or task sees."""
         return self._hold
+
+    def _slots_by_name(self) -> Mapping[str, tuple[int, ...]]:
+        slots = hold.slots if (hold := self._caller_hold()) else {}
+        return {name: slots.get(name, ()) for name in self.tokens}
 
     def _loss_latch(self) -> Latch:
         hold = self._caller_hold()
@@ -281,7 +305,7 @@ class BaseLock:
 
     def _arguments(self) -> tuple[Any, ...]:
         options = self._timeout, self._ttl, self._metadata, self._lock_delay, self._at_least, self._min_hold, self._value
-        return self._client, self._names, *options, self._is_reentrant, self._max_hold
+        return self._client, self._names, *options, self._is_reentrant, self._max_hold, self._priority
 
     def __str__(self) -> str:
         return ", ".join(lock_name(name) for name in self._names)
@@ -298,6 +322,8 @@ class BaseLock:
             body["min_hold_ms"] = max(round(self._min_hold * 1000), 1)
         if self._value:
             body["value"] = self._value
+        if self._priority:
+            body["priority"] = self._priority
         if actor:
             body["client"], body["actor"] = current_engine.client_id, actor.name()
         timeout = None if self._timeout is None or self._timeout > TIMEOUT_S_MAX else self._timeout * 1000

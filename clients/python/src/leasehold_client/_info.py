@@ -26,6 +26,8 @@ class Holder:
     left: float
     """The time until the lease expires unless it is renewed."""
     min_hold: float
+    slots: tuple[int, ...] = ()
+    """The slot of each permit, for a grant of up to 256."""
 
 
 @dataclass(frozen=True)
@@ -39,6 +41,7 @@ class Reservation:
     limit: int | None
     slot: int | None
     left: float
+    slots: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -107,6 +110,12 @@ def parse_event(event: Json) -> LockEvent:
     return LockEvent(event["type"], event["revision"], token=token, value=_parse_value(event), **texts)
 
 
+def parse_slots(grant: Json) -> tuple[int, ...]:
+    """A node of 0.7.0 sends only `slot`."""
+    slots = grant.get("slots") or [grant.get("slot")]
+    return tuple(slot for slot in slots if isinstance(slot, int)) if isinstance(slots, list) else ()
+
+
 def _parse_holder(holder: Json) -> Holder:
     return Holder(
         **_grant_fields(holder),
@@ -118,7 +127,7 @@ def _parse_holder(holder: Json) -> Holder:
 
 
 def _grant_fields(grant: Json) -> Json:
-    optional = {field: grant.get(field) for field in ("permits", "limit", "slot")}
+    optional = {field: grant.get(field) for field in ("permits", "limit", "slot")} | {"slots": parse_slots(grant)}
     return {"owner": grant["owner"], "token": int(grant["token"]), "mode": grant["mode"], "left": grant["left_ms"] / 1000, **optional}
 
 

@@ -38,6 +38,7 @@ class Locks(BaseLocks):
         value: str = "",
         reentrant: bool = False,
         max_hold: float | None = None,
+        priority: int = 0,
     ) -> Lock:
         """Describes a lock, or several to acquire atomically. Use it in `with`, as a decorator, or via `acquire` and `release`.
 
@@ -45,6 +46,8 @@ class Locks(BaseLocks):
         a loss. Times are in seconds.
 
         - `timeout` limits the time in the queue: None waits indefinitely, and 0 is a try-lock. The first attempt may always take 3 s.
+        - `priority`, from -1,000 to 1,000, queues the request ahead of all waiters with a lower one. It never displaces a holder, and
+          waiters with a lower priority can starve.
         - `ttl` overrides the client's TTL. The limit is the cluster's `ttl-max`, 24 h by default.
         - `metadata` (up to 1 KiB) is shown to other clients. `value` (up to 4 KiB) is published to `leader` and `get`.
         - `lock_delay` is how long the lock cannot be acquired after a loss.
@@ -59,7 +62,7 @@ class Locks(BaseLocks):
           lock also covers a shared one. The options of the outermost lock apply, and a longer `min_hold` or a shorter `max_hold` raises
           ValueError. A child task waits like any other task.
         """
-        return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant, max_hold)
+        return Lock(self, names, timeout, ttl, metadata, lock_delay, at_least, min_hold, value, reentrant, max_hold, priority)
 
     def get(self, name: Name) -> LockInfo:
         """Reads the state of a lock without acquiring it."""

@@ -48,4 +48,7 @@ class Refused(LeaseholdError):
     def __init__(self, message: str, reason: str) -> None:
         super().__init__(message, reason)
         self.reason = reason
-        """A machine-readable code, such as `TOKEN_NEEDED` or `LIMIT_REACHED`. See docs/reference/errors.md in the Leasehold repository."""
+        """A machine-readable code, such as `TOKEN_NEEDED`, or `WAIT_CANCELLED` if someone has removed the request from the queue.
+
+        See docs/reference/errors.md in the Leasehold repository.
+        """

@@ -10,6 +10,7 @@ from .._common.log import log
 from .._common.timers import Bucket
 from .._connection.call import LOSS_PATH, Call, Destination
 from .._connection.failure import describe_error
+from .._info import parse_slots
 from .._selection.constants import PAUSE_MS, PAUSES_MAX, TRY_LOCK_MS, UNREACHABLE_MS
 from ..errors import LeaseholdError, LockLost
 from .cluster import Cluster
@@ -118,10 +119,9 @@ class Hold:
         return dict(zip(self._names, map(int, self._machine.tokens)))
 
     @property
-    def slots(self) -> Mapping[str, int]:
-        """The slots by lock name, for the grants that have one."""
-        grants = zip(self._names, json_objects(self._machine.grants))
-        return {name: slot for name, grant in grants if isinstance(slot := grant.get("slot"), int)}
+    def slots(self) -> Mapping[str, tuple[int, ...]]:
+        """The slots by lock name."""
+        return dict(zip(self._names, map(parse_slots, json_objects(self._machine.grants))))
 
     @property
     def was_granted(self) -> bool:
@@ -203,7 +203,7 @@ class Hold:
         if self.is_interrupted and self.is_in_use and not self._was_lost_before_interrupt:
             if self._machine.state == HELD or self._machine.reason == "expired":
                 return lock_lost(self._names, "released", "its block was interrupted")
-        return hold_error(self._machine, self.state(), self._names)
+        return hold_error(self._machine, self.state(), self._names, has_priority="priority" in self._fields)
 
     def acquire_error(self) -> LeaseholdError | None:
         """Returns why a settled hold was never granted, or None if it was granted. Raises if the program is exiting."""

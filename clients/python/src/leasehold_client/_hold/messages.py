@@ -21,6 +21,8 @@ LOSS_MESSAGES = {
 OWNERS_MAX = 3
 REENTRANT_HINT = "to nest the same lock in the same mode, pass reentrant=True to both calls"
 OWN_PROCESS_HINT = "if its holder waits for this call, neither can continue: acquire the lock once, and pass it on"
+# It is conditional, because a node rejects an unknown field with the same reason as an invalid one.
+PRIORITY_HINT = 'if "priority" is not a known field, upgrade the nodes: version 0.7.0 has no priorities'
 
 
 def format_owners(lock: Mapping[str, object]) -> str:
@@ -29,7 +31,7 @@ def format_owners(lock: Mapping[str, object]) -> str:
     return ", ".join(owners[:OWNERS_MAX]) + (" and others" if len(owners) > OWNERS_MAX else "")
 
 
-def hold_error(machine: StateMachine, state: str, locks: Sequence[str]) -> LeaseholdError:
+def hold_error(machine: StateMachine, state: str, locks: Sequence[str], has_priority: bool) -> LeaseholdError:
     """Returns the exception for a hold that ended in `state`, which the state machine may not have reached yet."""
     reason = machine.reason or (machine.expiry_reason if state == LOST else "released")
     names = ", ".join(locks)
@@ -43,7 +45,8 @@ def hold_error(machine: StateMachine, state: str, locks: Sequence[str]) -> Lease
     if state == FAILED and reason == "unreachable":
         return Unavailable(f"cannot acquire {names}: no node is available ({failure or TIMED_OUT})")
     if state == FAILED:
-        return Refused(f"{names}: {machine.response.get('message') or reason} ({reason})", reason)
+        hint = f"; {PRIORITY_HINT}" if has_priority and reason == "INVALID_FIELD" else ""
+        return Refused(f"{names}: {machine.response.get('message') or reason}{hint} ({reason})", reason)
     if state == REFUSED:
         return NotAcquired(_describe_denial(machine, names), reason, machine.response)
     if machine.tokens:
@@ -82,7 +85,7 @@ def _describe_denial(machine: StateMachine, names: str) -> str:
     delay = response.get("delay_left_ms")
     if isinstance(delay, (int, float)) and delay > 0:
         return f"{name} cannot be acquired for another {delay / 1000:.0f} s (lock delay)"
-    return f"{name} is not available: other clients are queued for it"
+    return f"{name} is not available" + (": other clients are queued for it" if response.get("waiters") else "")
 
 
 def _describe_cycle_step(step: Mapping[str, object]) -> str:

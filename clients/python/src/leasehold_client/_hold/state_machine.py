@@ -14,6 +14,8 @@ from .loss_poll import LossPoll
 
 WAITING, HELD, LOST, REFUSED, FAILED, RELEASED = "waiting", "held", "lost", "refused", "failed", "released"
 MAX_HOLD = "max_hold"
+# The losses that mean, for a waiting hold, that someone has ended it on purpose.
+CANCEL_REASONS = ("released", "cancelled", "lease_closed")
 # The exit statuses of a block that has returned, of one that has raised, and of one that has lost its lock.
 SUCCESS_STATUS, FAILED_STATUS, LOST_STATUS = 0, 1, 76
 
@@ -199,7 +201,11 @@ class StateMachine:
 
     def lose(self, response: Mapping[str, object], now: float) -> None:
         """Ends a hold that the cluster has already removed."""
-        self._end(LOST, str(response.get("reason", "unknown")), now, response, release=False)
+        reason = str(response.get("reason", "unknown"))
+        if self.state == WAITING and reason in CANCEL_REASONS:
+            self._end(FAILED, "WAIT_CANCELLED", now, {"message": "the wait was cancelled"}, release=False)
+        else:
+            self._end(LOST, reason, now, response, release=False)
 
     def fail_to_start(self, message: str, now: float) -> None:
         """Ends a hold that could not send its first request in time."""

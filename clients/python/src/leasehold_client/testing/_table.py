@@ -10,6 +10,8 @@ from .._info import Json
 
 QUEUED, GRANTED, RESERVED, DELAYED = "queued", "granted", "reserved", "delayed"
 EVENTS_MAX = 100_000
+# A grant of more permits has no slots (M108).
+SLOTS_MAX = 256
 
 
 @dataclass(eq=False)
@@ -25,7 +27,7 @@ class Claim:
     """All claims of the request, which are granted together."""
     state: str = QUEUED
     token: int = 0
-    slot: int | None = None
+    slots: list[int] = field(default_factory=list)
     granted_at: float = 0.0
     ends_at: float = 0.0
 
@@ -33,8 +35,13 @@ class Claim:
     def actor(self) -> object:
         return self.body.get("actor")
 
+    @property
+    def priority(self) -> int:
+        return int(self.body.get("priority", 0))
+
     def to_json(self) -> Json:
-        mode = {"mode": self.mode, "permits": self.permits, "limit": self.limit, "slot": self.slot}
+        slot = self.slots[0] if len(self.slots) == 1 else None
+        mode = {"mode": self.mode, "permits": self.permits, "limit": self.limit, "slot": slot, "slots": self.slots}
         return {"name": self.name, "owner": self.body["owner"], "token": str(self.token) if self.token else None, **mode}
 
 
@@ -58,14 +65,16 @@ class LockTable:
         """Returns the waits that could never end if `group` were queued, assuming that every actor that is not waiting releases."""
         stuck = [claim for name in self.locks for claim in self.claims(name, QUEUED, GRANTED)] + list(group)
         while group[0] in stuck:
-            holding = {claim.actor for claim in stuck if claim.state == GRANTED and claim.actor}
-            if group[0].actor not in holding:
+            blocking = {claim.actor for claim in stuck if claim.state == GRANTED and claim.actor}
+            if group[0].actor and any(claim.state == QUEUED and claim.priority < group[0].priority for claim in stuck):
+                blocking.add(group[0].actor)  # The waiters that it overtakes wait for it (M149).
+            if group[0].actor not in blocking:
                 break
             blocked = [claim for claim in stuck if claim.state == QUEUED and _is_blocked(claim, stuck)]
             waiting = {claim.actor for claim in blocked if claim.actor}
             remaining = [claim for claim in stuck if claim.actor in waiting or any(other in blocked for other in claim.group)]
             if remaining == stuck:
-                return list({claim.actor: claim for claim in reversed(blocked) if claim.actor in holding}.values())
+                return list({claim.actor: claim for claim in reversed(blocked) if claim.actor in blocking}.values())
             stuck = remaining
         return []
 
@@ -104,7 +113,7 @@ class LockTable:
         claims.remove(claim)
         if not claims:
             del self.locks[claim.name]
-        for waiter in self.claims(claim.name, QUEUED):
+        for waiter in sorted(self.claims(claim.name, QUEUED), key=lambda waiter: -waiter.priority):
             if _is_blocked(waiter, claims):
                 break
             if not self.find_blocked(waiter.group):
@@ -112,7 +121,7 @@ class LockTable:
                     self._grant(member)
 
     def describe(self, name: str) -> Json:
-        """Returns the response of /v1/lock, with the additional field of a denied try-lock."""
+        """Returns the response of /v1/lock, with the additional fields of a denied try-lock."""
         now = self._engine.now()
         holders = [
             {"metadata": "", **claim.body, **claim.to_json(), "held_ms": now - claim.granted_at, "left_ms": claim.body["ttl_ms"]}
@@ -124,6 +133,7 @@ class LockTable:
             "holders": holders,
             "holder_count": len(holders),
             "waiter_count": len(self.claims(name, QUEUED)),
+            "waiters": len(self.claims(name, QUEUED)),
             "reservations": reservations,
             "min_hold_left_ms": min((reservation["left_ms"] for reservation in reservations), default=0),
             "delay_left_ms": max((max(claim.ends_at - now, 1) for claim in self.claims(name, DELAYED)), default=0),
@@ -131,9 +141,9 @@ class LockTable:
         }
 
     def _grant(self, claim: Claim) -> None:
-        if claim.permits == 1:
-            used = {other.slot for other in self.locks[claim.name]}
-            claim.slot = next(slot for slot in itertools.count() if slot not in used)
+        if claim.permits and claim.permits <= SLOTS_MAX:
+            used = {slot for other in self.locks[claim.name] for slot in other.slots}
+            claim.slots = list(itertools.islice((slot for slot in itertools.count() if slot not in used), claim.permits))
         claim.state, claim.token, claim.granted_at = GRANTED, next(self._tokens), self._engine.now()
         self._record("granted", claim)
 
@@ -151,11 +161,12 @@ class LockTable:
 
 
 def _is_blocked(claim: Claim, claims: Sequence[Claim]) -> bool:
-    """Returns whether `claim` conflicts with the grants among `claims`, or with the requests ahead of it (M8)."""
-    is_ahead, permits = True, claim.permits or 0
+    """Returns whether `claim` conflicts with the grants among `claims`, or with the requests ahead of it (M8, M148)."""
+    is_earlier, permits = True, claim.permits or 0
     for other in claims:
+        is_ahead = other.priority > claim.priority or (is_earlier and other.priority == claim.priority)
         if other is claim:
-            is_ahead = False
+            is_earlier = False
         elif other.name == claim.name and (is_ahead or other.state != QUEUED):
             permits += other.permits or 0
             if other.state == DELAYED or claim.mode == "exclusive" or other.mode != claim.mode or permits > (claim.limit or 0):
