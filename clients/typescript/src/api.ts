@@ -75,12 +75,16 @@ export interface Lock extends AsyncDisposable {
   readonly token: bigint;
   /** The {@link Grant.slot} of the first lock. */
   readonly slot: number | undefined;
+  /** The {@link Grant.slots} of the first lock, or an empty array. */
+  readonly slots: readonly number[];
   /** Aborts with a `LockLostError` when the lock is lost. Pass it to every operation that the lock protects. */
   readonly signal: AbortSignal;
   /** Milliseconds until the lease expires unless it is renewed, or until `maxHoldMs` has passed. */
   readonly leftMs: number;
   /** Returns the {@link Grant.slot} of the named lock. */
   slotOf(name: string): number | undefined;
+  /** Returns the {@link Grant.slots} of the named lock, or an empty array. */
+  slotsOf(name: string): readonly number[];
   /** Throws a `LockLostError` if the lock is not held at this moment. */
   check(): void;
   /** Releases the locks once `atLeastMs` has passed. Never throws; if the locks were lost earlier, `signal` is aborted. */

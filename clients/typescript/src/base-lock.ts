@@ -43,8 +43,16 @@ export abstract class BaseLock implements Lock {
     return this.grants[0].slot;
   }
 
+  get slots(): readonly number[] {
+    return this.grants[0].slots ?? [];
+  }
+
   slotOf(name: string): number | undefined {
     return this.grants.find((grant) => grant.name === name)?.slot;
+  }
+
+  slotsOf(name: string): readonly number[] {
+    return this.grants.find((grant) => grant.name === name)?.slots ?? [];
   }
 
   check(): void {

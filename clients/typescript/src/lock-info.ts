@@ -1,5 +1,5 @@
 import { arrayField, type Fields, numberField, stringField, tokenField } from "./common/fields.js";
-import { type Mode, parseMode } from "./common/grant.js";
+import { type Mode, parseMode, parseSlots } from "./common/grant.js";
 
 /** The state of a lock at the time of a read. */
 export interface LockInfo {
@@ -23,6 +23,7 @@ interface GrantInfo {
   readonly permits?: number | undefined;
   readonly limit?: number | undefined;
   readonly slot?: number | undefined;
+  readonly slots?: readonly number[] | undefined;
 }
 
 export interface Holder extends GrantInfo {
@@ -98,6 +99,7 @@ function parseReservation(fields: Fields): Reservation {
     permits: numberField(fields, "permits"),
     limit: numberField(fields, "limit"),
     slot: numberField(fields, "slot"),
+    slots: parseSlots(fields),
     leftMs: numberField(fields, "left_ms") ?? 0,
   };
 }

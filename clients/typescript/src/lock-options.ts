@@ -6,7 +6,7 @@ export interface LockMode {
   readonly mode?: "exclusive" | "shared" | undefined;
   /** How many permits of a semaphore to acquire. */
   readonly permits?: number | undefined;
-  /** The total number of permits of the semaphore. */
+  /** The total number of permits of the semaphore. If the cluster stores a limit for the lock, that one applies instead. */
   readonly limit?: number | undefined;
 }
 
@@ -23,6 +23,11 @@ export interface LockOptions extends LockMode {
   readonly signal?: AbortSignal | undefined;
   /** Try-lock: if the lock is not free, you get `null` instead of waiting. */
   readonly ifAvailable?: boolean | undefined;
+  /**
+   * Queues the request ahead of all waiters with a lower priority: an integer from -1,000 to 1,000. It never displaces a holder, and
+   * waiters with a lower priority can starve. Default: 0.
+   */
+  readonly priority?: number | undefined;
   /** The lease TTL: how long the lock stays held after a crash, a pause or loss of contact. Default: 30,000. */
   readonly ttlMs?: number | undefined;
   /**
@@ -57,6 +62,7 @@ export interface LockOptions extends LockMode {
 export type WaitingOptions = LockOptions & { readonly ifAvailable?: false | undefined };
 
 const DEFAULT_TTL_MS = 30_000;
+const PRIORITY_MAX = 1_000;
 const HOLD_MISSPELLINGS = ["min", "max"].flatMap((bound) => ["Hold", "_hold", "_hold_ms", "HoldMS"].map((suffix) => bound + suffix));
 
 /** The fields that identify the requester. */
@@ -69,7 +75,7 @@ interface Requester {
 
 /** Translates the arguments of an acquire into the fields of the HTTP API. */
 export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptions, { id, client, namespace, owner }: Requester): HoldSpec {
-  const { metadata, value, actor, minHoldMs = 0, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false } = options;
+  const { metadata, value, actor, minHoldMs = 0, lockDelayMs, ttlMs = DEFAULT_TTL_MS, ifAvailable = false, priority = 0 } = options;
   const misspelling = HOLD_MISSPELLINGS.find((key) => (options as Record<string, unknown>)[key] !== undefined);
   if (misspelling) throw new TypeError(`${misspelling} is not an option: use ${misspelling.slice(0, 3)}HoldMs, in milliseconds`);
   // The node validates the other options. These two are checked here because the client computes deadlines from them.
@@ -77,6 +83,9 @@ export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptio
   if (!((options.atLeastMs ?? 0) >= 0)) throw new RangeError(`atLeastMs: ${options.atLeastMs} is not a number of milliseconds`);
   // JSON encodes NaN and infinity as null, which would silently disable the minimum.
   if (!(minHoldMs >= 0 && Number.isFinite(minHoldMs))) throw new RangeError(`minHoldMs: ${minHoldMs} is not a number of milliseconds`);
+  if (!(Number.isInteger(priority) && Math.abs(priority) <= PRIORITY_MAX)) {
+    throw new RangeError(`priority: ${priority} is not an integer from ${-PRIORITY_MAX} to ${PRIORITY_MAX}`);
+  }
   const fields = {
     id,
     client,
@@ -88,6 +97,7 @@ export function toHoldSpec(locks: Wanted | readonly Wanted[], options: LockOptio
     lock_delay_ms: lockDelayMs,
     min_hold_ms: Math.ceil(minHoldMs) || undefined,
     value: value || undefined,
+    priority: priority || undefined,
   };
   return { fields, ttlMs: Math.round(ttlMs), shouldWait: !ifAvailable, maxHoldMs: maxHoldOf(options) };
 }

@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 
 import { ClusterError, FakeLocks, Locks } from "../src/index.js";
 import { NEEDS_NODE, startRealNode } from "./real-node.js";
@@ -14,6 +15,33 @@ test("makeBusy blocks a lock until makeFree", async () => {
   assert.equal((await locks.leader("orders"))?.value, "b:80");
   locks.makeFree("orders");
   assert.equal(await waiter, true);
+});
+
+test("the fake grants by priority, then by arrival", async () => {
+  const locks = new FakeLocks();
+  locks.makeBusy("deploy");
+  const granted: number[] = [];
+  const waiters = [-1, 0, 7, 7].map((priority, index) => locks.request("deploy", { priority }, () => granted.push(index)));
+  while ((await locks.get("deploy")).waiterCount < waiters.length) await sleep(1);
+  locks.makeFree("deploy");
+  await Promise.all(waiters);
+  assert.deepEqual(granted, [2, 3, 1, 0]);
+});
+
+test("a priority must be an integer", async () => {
+  for (const priority of [1.5, Number.NaN, "1" as unknown as number]) {
+    await assert.rejects(new FakeLocks().acquire("deploy", { priority }), /^RangeError: priority: /);
+  }
+});
+
+test("the fake names the slots of each lock", async () => {
+  await using lock = await new FakeLocks().acquire([
+    { name: "gpus", permits: 2, limit: 4 },
+    { name: "disks", permits: 1, limit: 4 },
+    "model",
+  ]);
+  assert.deepEqual([lock.slots, lock.slotsOf("disks"), lock.slotsOf("model")], [[0, 1], [0], []]);
+  assert.deepEqual([lock.slot, lock.slotOf("disks")], [undefined, 0]);
 });
 
 test("lose takes effect synchronously", async () => {

@@ -41,7 +41,8 @@ export class ClusterError extends Error {
   override readonly name = "ClusterError";
   /**
    * `unreachable` if no node was available for 10 s (3 s with `ifAvailable`). Otherwise an error code of the HTTP API, such as
-   * `LIMIT_REACHED`: see docs/reference/errors.md in the Leasehold repository.
+   * `LIMIT_REACHED`, or `WAIT_CANCELLED` if someone has removed the request from the queue: see docs/reference/errors.md in the Leasehold
+   * repository.
    */
   readonly reason: string;
 

@@ -69,6 +69,11 @@ const [SUCCESS_STATUS, FAILED_STATUS, LOST_STATUS] = [0, 1, 76];
 const WAITING: State = { kind: "waiting" };
 const RELEASED: State = { kind: "released" };
 const UNREACHABLE: State = { kind: "failed", reason: "unreachable", message: "" };
+const WAIT_CANCELLED: State = { kind: "failed", reason: "WAIT_CANCELLED", message: "the wait was cancelled" };
+/** The losses that mean, for a waiting hold, that someone has ended it on purpose. */
+const CANCEL_REASONS: readonly LossReason[] = ["released", "cancelled", "lease_closed"];
+/** It is conditional, because a node rejects an unknown field with the same reason as an invalid one. */
+const PRIORITY_HINT = 'if "priority" is not a known field, upgrade the nodes: version 0.7.0 has no priorities';
 
 /**
  * The state machine of one hold, from its first request until its release is confirmed. It does no I/O and reads no clock: the caller
@@ -453,7 +458,8 @@ export class Hold {
       this.#finish();
     } else {
       const [reason, message] = [stringField(response.body, "reason"), stringField(response.body, "message")];
-      this.#end({ kind: "failed", reason, message: message || reason }, now, this.#holdRequestCount > 1);
+      const hint = this.#spec.fields.priority && reason === "INVALID_FIELD" ? `; ${PRIORITY_HINT}` : "";
+      this.#end({ kind: "failed", reason, message: (message || reason) + hint }, now, this.#holdRequestCount > 1);
     }
   }
 
@@ -469,7 +475,8 @@ export class Hold {
         this.#recordSuccess(request);
         return undefined;
       case "lost":
-        this.#end({ kind: "lost", reason: reply.reason, note: reply.note }, now, false);
+        if (this.#state.kind === "waiting" && CANCEL_REASONS.includes(reply.reason)) this.#end(WAIT_CANCELLED, now, false);
+        else this.#end({ kind: "lost", reason: reply.reason, note: reply.note }, now, false);
         return undefined;
       case "refused":
         if (this.#state.kind !== "waiting") return "unexpected rejection while renewing a held lock";

@@ -1,5 +1,5 @@
 import { arrayField, type Fields, stringField, tokenField } from "../common/fields.js";
-import { type Grant, type LossReason, parseMode } from "../common/grant.js";
+import { type Grant, type LossReason, parseMode, parseSlots } from "../common/grant.js";
 
 /** The result of a hold, a loss poll or a release. */
 export type Reply =
@@ -33,7 +33,9 @@ function parseGrant(lock: Fields): Grant | undefined {
   const token = tokenField(lock);
   if (typeof name !== "string" || token === undefined) return undefined;
   const grant = { name, mode: parseMode(lock.mode), token };
-  return typeof slot === "number" ? { ...grant, slot } : grant;
+  const slots = parseSlots(lock);
+  if (slots === undefined) return grant;
+  return typeof slot === "number" ? { ...grant, slot, slots } : { ...grant, slots };
 }
 
 function areGrants(grants: (Grant | undefined)[]): grants is [Grant, ...Grant[]] {

@@ -20,6 +20,7 @@ export interface HoldRequest {
   readonly metadata?: string;
   readonly min_hold_ms?: number;
   readonly lock_delay_ms?: number;
+  readonly priority?: number;
 }
 
 /** Rejects what every cluster rejects. Like a node, it accepts an integer as text, and text as an integer. */

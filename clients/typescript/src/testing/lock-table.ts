@@ -6,6 +6,8 @@ import { type HoldRequest, validateHold } from "./hold-request.js";
 
 /** The longest delay that a timer supports. */
 const TIMER_MAX_MS = 2 ** 31 - 1;
+/** A grant of more permits has no slots. */
+const SLOTS_MAX = 256;
 
 interface TableHold {
   readonly request: HoldRequest;
@@ -18,7 +20,15 @@ interface TableHold {
 /** One hold's use of one lock. It outlives the hold as a reservation or a lock delay. */
 interface Claim {
   readonly hold: TableHold;
-  readonly lock: { name: string; mode: Mode; permits: number | undefined; limit: number | undefined; token?: string; slot?: number };
+  readonly lock: {
+    name: string;
+    mode: Mode;
+    permits: number | undefined;
+    limit: number | undefined;
+    token?: string;
+    slot?: number;
+    slots?: number[];
+  };
   state: "waiting" | "held" | "reserved" | "delayed";
   /** The end of the reservation or lock delay. */
   endsAt: number;
@@ -117,13 +127,16 @@ export class LockTable {
     return this.#claims.filter(({ lock }) => lock.name === name);
   }
 
-  /** Returns whether a waiting claim conflicts with the earlier claims for which `counts` is true. */
-  #isBlocked(claim: Claim, counts = (_other: Claim) => true): boolean {
+  /** Returns whether a waiting claim conflicts with the grants among `claims`, which are in arrival order, or the waiters ahead of it. */
+  #isBlocked(claim: Claim, claims: readonly Claim[] = this.#claims): boolean {
     const { name, mode, limit = 0 } = claim.lock;
     let permits = claim.lock.permits ?? 0;
-    for (const other of this.#claims) {
-      if (other === claim) break;
-      if (other.lock.name !== name || !counts(other)) continue;
+    let isEarlier = true;
+    for (const other of claims) {
+      if (other === claim) isEarlier = false;
+      if (other === claim || other.lock.name !== name) continue;
+      const isAhead = priorityOf(other) === priorityOf(claim) ? isEarlier : priorityOf(other) > priorityOf(claim);
+      if (other.state === "waiting" && !isAhead) continue;
       permits += other.lock.permits ?? 0;
       if (mode === "exclusive" || mode !== other.lock.mode || other.state === "delayed" || permits > limit) return true;
     }
@@ -133,18 +146,19 @@ export class LockTable {
   /** Repeatedly discards the actors that can make progress. Those that remain wait for each other. */
   #wouldDeadlock(actor: string | undefined, claims: readonly Claim[]): boolean {
     if (actor === undefined) return false;
-    let stuck = [...this.#claims, ...claims].filter(({ state, hold }) => state === "waiting" && actorOf(hold) !== undefined);
+    const all = [...this.#claims, ...claims];
+    let stuck = all.filter(({ state, hold }) => state === "waiting" && actorOf(hold) !== undefined);
     for (;;) {
       const actors = new Set(stuck.map(({ hold }) => actorOf(hold)));
-      const isStuck = ({ state, hold }: Claim) => (state === "held" || state === "waiting") && actors.has(actorOf(hold));
-      const remaining = stuck.filter((claim) => this.#isBlocked(claim, isStuck));
+      const blockers = all.filter(({ state, hold }) => (state === "held" || state === "waiting") && actors.has(actorOf(hold)));
+      const remaining = stuck.filter((claim) => this.#isBlocked(claim, blockers));
       if (remaining.length === stuck.length) return actors.has(actor);
       stuck = remaining;
     }
   }
 
   #grantWaiters(): void {
-    for (const claim of this.#claims) {
+    for (const claim of this.#claims.toSorted((a, b) => priorityOf(b) - priorityOf(a))) {
       if (claim.state !== "waiting" || this.#isBlocked(claim)) continue;
       const claims = this.#claims.filter(({ hold }) => hold === claim.hold);
       if (!claims.some((each) => this.#isBlocked(each))) this.#grant(claim.hold, claims);
@@ -155,10 +169,14 @@ export class LockTable {
   #grant(hold: TableHold, claims: readonly Claim[]): void {
     for (const claim of claims) {
       const { lock } = claim;
-      if (lock.permits === 1) {
-        const used = new Set(this.#claimsOn(lock.name).map((other) => other.lock.slot));
-        lock.slot = 0;
-        while (used.has(lock.slot)) lock.slot += 1;
+      if (lock.permits && lock.permits <= SLOTS_MAX) {
+        const used = new Set(this.#claimsOn(lock.name).flatMap((other) => other.lock.slots ?? []));
+        lock.slots = [];
+        for (let slot = 0; lock.slots.length < lock.permits; slot++) {
+          if (used.has(slot)) continue;
+          lock.slots.push(slot);
+          if (lock.permits === 1) lock.slot = slot;
+        }
       }
       this.#lastToken += 1;
       lock.token = String(this.#lastToken);
@@ -211,6 +229,10 @@ export class LockTable {
   #notify(): void {
     for (const listener of [...this.listeners]) listener();
   }
+}
+
+function priorityOf({ hold }: Claim): number {
+  return hold.request.priority ?? 0;
 }
 
 /** Returns the hold's party to deadlock detection. The same actor of another client id is another party. */
