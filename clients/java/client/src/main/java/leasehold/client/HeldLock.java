@@ -10,6 +10,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
 import leasehold.client.internal.common.Clock;
+import leasehold.client.internal.common.Fields;
 import leasehold.client.internal.hold.Engine;
 import leasehold.client.internal.hold.Hold;
 import leasehold.client.internal.hold.HoldHandle;
@@ -83,7 +84,8 @@ public final class HeldLock implements AutoCloseable {
 
     /**
      * Returns the number of this semaphore permit, from 0 to the limit minus 1. No other holder has the same slot. It
-     * is empty unless the (first) lock is exactly one permit.
+     * is empty unless the (first) lock is exactly one permit. If the cluster stores a limit for the lock, the number
+     * can exceed the limit in the request.
      */
     public OptionalInt slot() {
         return slot(tokens.keySet().iterator().next());
@@ -91,11 +93,28 @@ public final class HeldLock implements AutoCloseable {
 
     /** Like {@link #slot()}, for one of several locks that were acquired together. */
     public OptionalInt slot(String name) {
+        return grantOf(name).slot();
+    }
+
+    /**
+     * Returns one {@linkplain #slot() slot} for each permit, in ascending order. The list is empty unless the (first)
+     * lock is up to 256 permits.
+     */
+    public List<Integer> slots() {
+        return slots(tokens.keySet().iterator().next());
+    }
+
+    /** Like {@link #slots()}, for one of several locks that were acquired together. */
+    public List<Integer> slots(String name) {
+        return grantOf(name).slots();
+    }
+
+    private Fields grantOf(String name) {
         int index = handle.names().indexOf(name);
         if (index < 0) {
             throw new IllegalArgumentException("\"" + name + "\" is not one of the acquired locks: " + this);
         }
-        return handle.status().grant().objects("locks").get(index).slot();
+        return handle.status().grant().objects("locks").get(index);
     }
 
     /** Returns whether the lock is currently held. This only reads the clock, so it is cheap to call. */

@@ -2,6 +2,7 @@ package leasehold.client;
 
 import java.io.Serializable;
 import java.time.Duration;
+import java.util.List;
 import java.util.OptionalInt;
 import leasehold.client.internal.common.Fields;
 
@@ -47,6 +48,11 @@ public final class LockHolder implements Serializable {
     /** See {@link HeldLock#slot()}. */
     public OptionalInt slot() {
         return json().slot();
+    }
+
+    /** See {@link HeldLock#slots()}. */
+    public List<Integer> slots() {
+        return json().slots();
     }
 
     /** Returns the {@linkplain LockRequest#value published value}. It is empty if there is none, or it is not UTF-8. */

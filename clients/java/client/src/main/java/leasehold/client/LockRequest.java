@@ -38,6 +38,7 @@ public final class LockRequest {
     }
 
     private static final String ACTOR = "actor";
+    private static final int PRIORITY_MAX = 1_000;
 
     private final Engine engine;
     private final Map<Thread, List<ReentrantClusterLock.Entry>> reentrantHolds;
@@ -78,7 +79,10 @@ public final class LockRequest {
         return withLock(name, sharedLock(name));
     }
 
-    /** Adds permits of a semaphore, whose holders can have at most {@code limit} permits in total. */
+    /**
+     * Adds permits of a semaphore, whose holders can have at most {@code limit} permits in total. If the cluster stores
+     * a limit for the lock, that one applies instead.
+     */
     public LockRequest permits(String name, int permits, int limit) {
         return withLock(name, Map.of("name", name, "permits", permits, "limit", limit));
     }
@@ -94,6 +98,18 @@ public final class LockRequest {
     /** Returns how long the lock stays held after a crash, a pause or a loss of connectivity. */
     public Duration ttl() {
         return ttl;
+    }
+
+    /**
+     * Queues the request ahead of all waiters with a lower priority. It ranges from -1,000 to 1,000, and the default is
+     * 0. It never displaces a holder, and waiters with a lower priority can starve.
+     */
+    public LockRequest priority(int priority) {
+        if (priority < -PRIORITY_MAX || priority > PRIORITY_MAX) {
+            throw new IllegalArgumentException(
+                    "the priority must be between " + -PRIORITY_MAX + " and " + PRIORITY_MAX + ", not " + priority);
+        }
+        return priority == 0 ? withoutOption(Hold.PRIORITY) : withOption(Hold.PRIORITY, (long) priority);
     }
 
     /** Sets the holder name that other clients see. */
@@ -388,7 +404,7 @@ public final class LockRequest {
     private HeldLock toHeldLock(HoldHandle handle) {
         var status = handle.status();
         if (status.tokens().isEmpty()) {
-            throw Outcomes.toException(names, status);
+            throw Outcomes.toException(names, status, options.containsKey(Hold.PRIORITY));
         }
         return new HeldLock(engine, handle);
     }

@@ -28,6 +28,10 @@ final class Outcomes {
             "released",
             Loss.Reason.RELEASED);
 
+    /** It is conditional, because a node rejects an unknown field with the same reason as an invalid one. */
+    private static final String PRIORITY_HINT =
+            "if \"priority\" is not a known field, upgrade the nodes: version 0.7.0 has no priorities";
+
     private Outcomes() {}
 
     static Loss toLoss(List<String> names, HoldStatus status) {
@@ -50,16 +54,17 @@ final class Outcomes {
     }
 
     /** Returns the exception that explains why the locks are not held. */
-    static LeaseholdException toException(List<String> names, HoldStatus status) {
+    static LeaseholdException toException(List<String> names, HoldStatus status, boolean hasPriority) {
         var joinedNames = String.join(", ", names);
         if (status.state() == State.REFUSED) {
             return new LockNotAcquiredException(toRefusal(names, status.lastResponse()));
         }
         if (status.state() == State.FAILED && !status.reason().equals("unreachable")) {
+            var hint = hasPriority && status.reason().equals("INVALID_FIELD") ? "; " + PRIORITY_HINT : "";
             return toRejection(
                     "cannot acquire " + joinedNames,
                     status.reason(),
-                    status.lastResponse().string("message"));
+                    status.lastResponse().string("message") + hint);
         }
         if (status.state() == State.FAILED) {
             return new ClusterUnavailableException("cannot acquire " + joinedNames + ": "

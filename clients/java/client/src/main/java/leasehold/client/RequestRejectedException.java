@@ -15,8 +15,8 @@ public final class RequestRejectedException extends LeaseholdException {
     }
 
     /**
-     * Returns the machine-readable reason, such as {@code TOKEN_NEEDED} or {@code LIMIT_REACHED}. See
-     * docs/reference/errors.md for the full list.
+     * Returns the machine-readable reason, such as {@code TOKEN_NEEDED}, or {@code WAIT_CANCELLED} if someone has
+     * removed the request from the queue. See docs/reference/errors.md for the full list.
      */
     public String reason() {
         return reason;

@@ -1,6 +1,7 @@
 package leasehold.client;
 
 import java.time.Duration;
+import java.util.List;
 import java.util.OptionalInt;
 import leasehold.client.internal.common.Fields;
 
@@ -28,6 +29,11 @@ public final class Reservation {
     /** See {@link HeldLock#slot()}. */
     public OptionalInt slot() {
         return fields.slot();
+    }
+
+    /** See {@link HeldLock#slots()}. */
+    public List<Integer> slots() {
+        return fields.slots();
     }
 
     /** Returns the time from the read until the reservation ends. */

@@ -6,7 +6,10 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
+import java.util.List;
+import java.util.OptionalInt;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 
@@ -27,6 +30,35 @@ class FakeLocksTest {
                 locks.tryAcquire("a", Duration.ofNanos(1)).toString());
         fake.makeFree("a");
         assertTrue(waiter.get());
+    }
+
+    @Test
+    void waitersAreGrantedByPriorityThenArrival() throws Exception {
+        fake.makeBusy("deploy");
+        var tokens = Stream.of(-1, 0, 7, 7)
+                .map(priority -> locks.exclusive("deploy")
+                        .priority(priority)
+                        .callAsync(lock -> CompletableFuture.completedFuture(lock.token())))
+                .toList();
+        assertEquals(4, locks.get("deploy").waiters());
+        fake.makeFree("deploy");
+        assertEquals(
+                List.of(5L, 4L, 2L, 3L),
+                tokens.stream().map(CompletableFuture::join).toList());
+    }
+
+    @Test
+    void grantNamesTheSlotsOfEachLock() throws Exception {
+        try (var lock = locks.permits("gpus", 2, 4)
+                .permits("disks", 1, 4)
+                .exclusive("model")
+                .acquire()) {
+            assertEquals(List.of(0, 1), lock.slots());
+            assertEquals(List.of(0), lock.slots("disks"));
+            assertEquals(List.of(), lock.slots("model"));
+            assertEquals(OptionalInt.empty(), lock.slot());
+            assertEquals(OptionalInt.of(0), lock.slot("disks"));
+        }
     }
 
     @Test

@@ -76,6 +76,16 @@ public record Fields(Map<?, ?> map) {
         return map.get("slot") instanceof Long slot ? OptionalInt.of(slot.intValue()) : OptionalInt.empty();
     }
 
+    public List<Integer> slots() {
+        if (map.get("slots") instanceof List<?> slots) {
+            return slots.stream()
+                    .filter(Long.class::isInstance)
+                    .map(slot -> ((Long) slot).intValue())
+                    .toList();
+        }
+        return slot().stream().boxed().toList(); // A node of 0.7.0 sends only this field.
+    }
+
     /** Returns the revision, which is a number in a lock and a string in a watch response. */
     public String revision() {
         return Objects.toString(map.get("revision"), "");

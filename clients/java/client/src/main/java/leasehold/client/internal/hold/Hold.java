@@ -5,6 +5,8 @@ import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
+import java.util.Set;
 import java.util.TreeMap;
 import leasehold.client.internal.common.Clock;
 import leasehold.client.internal.common.Fields;
@@ -31,6 +33,10 @@ public final class Hold {
     }
 
     public static final String MIN_HOLD = "min_hold_ms";
+    public static final String PRIORITY = "priority";
+
+    /** The losses that mean, for a waiting hold, that someone has ended it on purpose. */
+    private static final Set<String> CANCEL_REASONS = Set.of("released", "cancelled", "lease_closed");
 
     private static final int IN_FLIGHT_MAX = 4;
     /** A waiter with this many requests ahead of it, after a whole long poll, is not about to be granted. */
@@ -213,7 +219,11 @@ public final class Hold {
 
     /** Applies a {@code lost} response. */
     void lose(Fields response, long now) {
-        end(State.LOST, reasonOr(response, "unknown"), response, false, now);
+        if (state == State.WAITING && CANCEL_REASONS.contains(response.string("reason"))) {
+            end(State.FAILED, "WAIT_CANCELLED", new Fields(Map.of("message", "the wait was cancelled")), false, now);
+        } else {
+            end(State.LOST, reasonOr(response, "unknown"), response, false, now);
+        }
     }
 
     /** Releases the locks, or cancels the wait for them. */

@@ -19,8 +19,7 @@ final class MemoryHold {
         final long permits;
         final long limit;
         long token;
-        /** Null unless exactly one permit has been granted. */
-        Long slot;
+        List<Long> slots = List.of();
 
         private Claim(Object lock) {
             var fields = new Fields(lock instanceof Map<?, ?> object ? object : Map.of("name", lock));
@@ -43,7 +42,8 @@ final class MemoryHold {
         Map<String, Object> toJson(long now) {
             var json = identity();
             json.put("permits", permits);
-            json.put("slot", slot);
+            json.put("slot", slots.size() == 1 ? slots.getFirst() : null);
+            json.put("slots", slots);
             json.put("metadata", request.string("metadata"));
             json.put("value", request.string("value"));
             json.put(Hold.MIN_HOLD, request.number(Hold.MIN_HOLD));
@@ -90,6 +90,10 @@ final class MemoryHold {
     /** Returns the client id and the actor's name, or an empty string if the request has no actor. */
     String actor() {
         return request.string("actor").isEmpty() ? "" : request.string("client") + "/" + request.string("actor");
+    }
+
+    long priority() {
+        return request.number(Hold.PRIORITY);
     }
 
     Map<String, Object> lostResponse() {

@@ -3,6 +3,7 @@ package leasehold.client.internal.testing;
 import static java.util.concurrent.TimeUnit.NANOSECONDS;
 
 import java.util.ArrayList;
+import java.util.Comparator;
 import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
@@ -21,14 +22,20 @@ import leasehold.client.internal.testing.MemoryHold.State;
 
 /** The locks and events of a {@code FakeLocks}. Confined to the event loop. */
 public final class MemoryTable {
+    /** A grant of more permits has no slots. */
+    private static final int SLOTS_MAX = 256;
+
+    private static final Comparator<MemoryHold> HIGHEST_PRIORITY_FIRST =
+            Comparator.comparingLong(MemoryHold::priority).reversed();
+
     /** An event's revision is its index plus 1. */
     final List<Fields> events = new ArrayList<>();
 
     private final Clock clock;
     private final Consumer<MemoryHold> onForceRelease;
-    /** In order of arrival. */
+    /** By priority, and then by arrival. */
     private final List<MemoryHold> holds = new ArrayList<>();
-    /** The claims of {@link #holds} by lock name, in order of arrival. */
+    /** The claims of {@link #holds} by lock name, in the same order. */
     private final Map<String, List<Claim>> claims = new HashMap<>();
 
     /** When each lock delay ends, by lock name. */
@@ -59,7 +66,7 @@ public final class MemoryTable {
     List<Map<String, Object>> findCycle(MemoryHold hold) {
         var cycle = new ArrayList<Map<String, Object>>();
         if (!hold.actor().isEmpty()) {
-            findPath(hold, hold.actor(), new HashSet<>(), cycle);
+            findPath(hold, hold, new HashSet<>(), cycle);
         }
         return cycle;
     }
@@ -162,8 +169,10 @@ public final class MemoryTable {
 
     private void insert(MemoryHold hold) {
         holds.add(hold);
+        holds.sort(HIGHEST_PRIORITY_FIRST);
         for (var claim : hold.claims) {
             claims.computeIfAbsent(claim.name, name -> new ArrayList<>()).add(claim);
+            claims(claim.name).sort(Comparator.comparing(Claim::hold, HIGHEST_PRIORITY_FIRST));
         }
     }
 
@@ -178,11 +187,16 @@ public final class MemoryTable {
                 if (claim.mode == LockMode.EXCLUSIVE || other.mode != claim.mode) {
                     return false;
                 }
-            } else if (isAhead) {
+            } else if (isAhead && !overtakes(claim, other)) {
                 return false;
             }
         }
         return permits <= claim.limit && !delays.containsKey(claim.name);
+    }
+
+    private static boolean overtakes(Claim claim, Claim waiter) {
+        return claim.name.equals(waiter.name)
+                && claim.hold().priority() > waiter.hold().priority();
     }
 
     private void startDelay(String name, MemoryHold lost) {
@@ -192,13 +206,20 @@ public final class MemoryTable {
         }
     }
 
-    /** Returns whether a hold waits, directly or through other actors, for a lock that {@code target} holds. */
-    private boolean findPath(MemoryHold waiter, String target, Set<String> visited, List<Map<String, Object>> path) {
+    /**
+     * Returns whether a hold waits, directly or through other actors, for the new hold {@code target}: for a lock of
+     * its actor, or because it would overtake the waiter.
+     */
+    private boolean findPath(
+            MemoryHold waiter, MemoryHold target, Set<String> visited, List<Map<String, Object>> path) {
         for (var claim : waiter.claims) {
             path.add(Map.of("owner", waiter.request.string("owner"), "actor", waiter.actor(), "waits_for", claim.name));
+            if (target.claims.stream().anyMatch(wanted -> overtakes(wanted, claim))) {
+                return true;
+            }
             for (var blocker : blockers(claim)) {
                 var actor = blocker.actor();
-                if (actor.equals(target) && blocker.state == State.HELD) {
+                if (actor.equals(target.actor()) && blocker.state == State.HELD) {
                     return true;
                 }
                 var waits = holds.stream()
@@ -218,7 +239,7 @@ public final class MemoryTable {
     /** Returns the holders that exclude a claim, and the waiters ahead of it. */
     private List<MemoryHold> blockers(Claim claim) {
         var holders = claims(claim.name, State.HELD).filter(claim::conflictsWith);
-        var ahead = claims(claim.name, State.QUEUED).takeWhile(other -> other != claim);
+        var ahead = claims(claim.name, State.QUEUED).takeWhile(other -> other != claim && !overtakes(claim, other));
         return Stream.concat(holders, ahead).map(Claim::hold).toList();
     }
 
@@ -227,12 +248,14 @@ public final class MemoryTable {
         hold.grantedAt = clock.now();
         for (var claim : hold.claims) {
             claim.token = ++lastToken;
-            if (claim.permits == 1) {
-                var taken = claims(claim.name).stream().map(other -> other.slot).collect(Collectors.toSet());
-                claim.slot = 0L;
-                while (taken.contains(claim.slot)) {
-                    claim.slot++;
-                }
+            if (claim.permits <= SLOTS_MAX) {
+                var taken = claims(claim.name).stream()
+                        .flatMap(other -> other.slots.stream())
+                        .collect(Collectors.toSet());
+                claim.slots = Stream.iterate(0L, slot -> slot + 1)
+                        .filter(slot -> !taken.contains(slot))
+                        .limit(claim.permits)
+                        .toList();
             }
         }
         emit("granted", hold);
