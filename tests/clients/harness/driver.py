@@ -175,7 +175,7 @@ class Handle:
     handle: str
     lock: str
     token: int = 0
-    slot: int | None = None
+    slots: Sequence[int] = ()
 
     def send(self, verb: str, argument: str = "") -> Handle:
         self.driver.send(f"{verb} {self.handle} {argument}".strip())
@@ -190,8 +190,7 @@ class Handle:
         require(self.driver.host.events[self.handle].empty(), f"{self.handle} reported an unexpected event")
 
     async def held(self, has_deadline: bool = True) -> Handle:
-        self.token, *slot = map(int, (await self.driver.expect(self.handle, "held", has_deadline=has_deadline))[1].split())
-        self.slot = slot[0] if slot else None
+        self.token, *self.slots = map(int, (await self.driver.expect(self.handle, "held", has_deadline=has_deadline))[1].split())
         return self
 
     async def check(self, expected: str = "valid") -> None:

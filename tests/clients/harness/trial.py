@@ -21,6 +21,7 @@ HTTP = ("go", "python", "typescript", "java")
 ALL = (*HTTP, "rust")
 # Python's two APIs share a transport, so `asyncio` runs only where the API matters.
 ALL_APIS = ("asyncio", *ALL)
+HTTP_APIS = ("asyncio", *HTTP)
 # One trial for all selected languages together: see `Trial.each_language`.
 MIXED = ("mixed",)
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from harness.checks import require_equal
 from harness.trial import ALL_APIS, HTTP, Scenario, Trial
 
 from .steps import basic_operations, require_renewed, until_free
@@ -30,6 +31,7 @@ async def across_versions(trial: Trial, released_server: bool) -> None:
             succeeded = await driver.run(trial.unique("succeeded"))
             await succeeded.finish()
             await until_free(cluster, succeeded.lock)
+            require_equal((await driver.acquire([(trial.unique("permit"), "1/2")])).slots, [0])
 
 
 SCENARIOS = [

@@ -9,7 +9,7 @@ from typing import Any
 
 from harness.checks import require, require_equal
 from harness.driver import Driver, Handle, Locks
-from harness.trial import ALL_APIS, Scenario, Trial
+from harness.trial import ALL_APIS, HTTP_APIS, Scenario, Trial
 
 from . import differences
 from .differences import without
@@ -467,10 +467,82 @@ async def permit_gets_lowest_free_slot(world: World) -> None:
     first, reserved = await world.locks.acquire(one), await world.locks.acquire(one, min_hold=HOUR_MS)
     await first.release()
     await reserved.release()
-    require_equal((await world.other.get(world.lock))["reservations"], [{"token": str(reserved.token), "slot": 1}])
-    later = [await world.locks.acquire(locks) for locks in (one, one, [(world.lock, "2/5")])]
-    require_equal([hold.slot for hold in (first, reserved, *later)], [0, 1, 0, 2, None])
+    reservations = (await world.other.get(world.lock))["reservations"]
+    require_equal([(each["token"], each["slot"]) for each in reservations], [(str(reserved.token), 1)])
+    later = [await world.locks.acquire(one) for _ in range(2)]
+    require_equal([hold.slots for hold in (first, reserved, *later)], [[0], [1], [0], [2]])
+    await world.locks.acquire([(world.lock, "2/5")])
     await world.locks.start(one, wait=0).expect("busy")
+
+
+@contract(HTTP_APIS)
+async def several_permits_get_lowest_free_slots(world: World) -> None:
+    def permits(count: int) -> Locks:
+        return [(world.lock, f"{count}/600")]
+
+    first, reserved = await world.locks.acquire(permits(1)), await world.locks.acquire(permits(2), min_hold=HOUR_MS)
+    await first.release()
+    await reserved.release()
+    later = [await world.locks.acquire(permits(count)) for count in (2, 257, 256, 1)]
+    expected = [[0, 3], [], list(range(4, 260)), [260]]
+    require_equal([hold.slots for hold in (reserved, *later)], [[1, 2], *expected])
+    lock = await world.other.get(world.lock)
+    require_equal([holder["slots"] for holder in lock["holders"]], expected)
+    require_equal([holder["slot"] for holder in lock["holders"]], [None, None, None, 260])
+    require_equal([(each["slot"], each["slots"]) for each in lock["reservations"]], [(None, [1, 2])])
+
+
+@contract(HTTP_APIS)
+async def queue_is_ordered_by_priority_then_arrival(world: World) -> None:
+    holder = await world.other.acquire(world.lock, priority=-1000)
+    waiters = [await world.queue(world.locks, priority=priority) for priority in (-1, 0, 5, 1000, 5, 0)]
+    await world.require_holders(holder)
+    for index in (3, 2, 4, 1, 5, 0):
+        await holder.release("ok")
+        holder = await waiters[index].held()
+        await world.require_holders(holder)
+    for priority in (-1001, 1001):
+        await world.locks.start(world.lock, priority=priority).expect("error", containing="riority")
+
+
+@contract(HTTP_APIS)
+async def higher_priority_passes_waiters(world: World) -> None:
+    """A writer keeps waiting for a reader that has passed it."""
+    shared = [(world.lock, "shared")]
+    first = await world.other.acquire(shared)
+    writer = await world.queue(world.other)
+    await world.locks.start(shared, wait=0).expect("busy")
+    second = await world.locks.acquire(shared, wait=0, priority=1)
+    await first.release("ok")
+    await world.require_holders(second)
+    await second.release("ok")
+    await writer.held()
+
+
+@contract(HTTP_APIS)
+async def priority_applies_to_all_locks(world: World) -> None:
+    free = world.trial.unique("free")
+    holder = await world.other.acquire(world.lock)
+    low = await world.queue(world.other, [world.lock, free], priority=-2)
+    require_equal(await world.other.read("list", free), [free])
+    await (await world.locks.acquire(free, wait=0, priority=-1)).release("ok")
+    high = await world.queue(world.locks, [free, world.lock])
+    await holder.release("ok")
+    await (await high.held()).release("ok")
+    await low.held()
+
+
+@contract([language for language in HTTP_APIS if language not in differences.NO_DEADLOCK_DETECTION])
+async def overtaking_can_deadlock(world: World) -> None:
+    """The new request holds nothing, but would wait for an actor that it overtakes."""
+    second = world.trial.unique("second")
+    holder = await world.other.acquire(world.lock)
+    await world.locks.acquire(second, actor="a")
+    waiter = await world.queue(world.locks, actor="a")
+    await world.other.start([second, world.lock], actor="b", priority=1).expect("deadlock", containing=second)
+    await world.queue(world.other, [second, world.lock], actor="c")
+    await holder.release()
+    await waiter.held()
 
 
 @contract()
@@ -512,7 +584,7 @@ async def get_and_list(world: World) -> None:
     hold = await world.locks.acquire(world.lock, value="ü:80", metadata="job 7")
     owner = "driver" if world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER else world.locks.name
     holder = {"owner": owner, "token": str(hold.token), "mode": "exclusive", "slot": None, "value": "ü:80", "metadata": "job 7"}
-    require_equal((await world.other.get(world.lock))["holders"], [holder])
+    require_equal([{field: listed[field] for field in holder} for listed in (await world.other.get(world.lock))["holders"]], [holder])
     names = [f"{world.lock}/{number:04}" for number in range(1024)]
     for start in range(0, len(names), 64):
         await world.locks.acquire(names[start : start + 64], ttl_ms=HOUR_MS)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strconv"
 	"strings"
 	"time"
 
@@ -44,6 +45,8 @@ func parseRequest(c *client, words []string) (name string, options []leasehold.O
 	for _, word := range words[3:] {
 		if key, value, _ := strings.Cut(word, "="); durations[key] != nil {
 			options = append(options, durations[key](milliseconds(value)))
+		} else if key == "priority" {
+			options = append(options, leasehold.Priority(must(strconv.Atoi(value))))
 		} else {
 			options = append(options, texts[key](decode(value)))
 		}
@@ -92,11 +95,11 @@ func (h *handle) run(locks *leasehold.Locks, name string, options []leasehold.Op
 
 func (h *handle) reportHeld(lock *leasehold.Lock) {
 	h.lock = lock
-	if slot, ok := lock.Slot(); ok {
-		report(h.name, "held", fmt.Sprint(lock.Token(), slot))
-	} else {
-		report(h.name, "held", lock.Token())
-	}
+	report(h.name, "held", fmt.Sprint(append([]any{lock.Token()}, slotList(lock.Slots())...)...))
+}
+
+func slotList(slots []int) []any {
+	return mapped(slots, func(slot int) any { return slot })
 }
 
 func (h *handle) reportLoss() (isLost bool) {

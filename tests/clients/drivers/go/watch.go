@@ -22,9 +22,14 @@ func (h *handle) read(locks *leasehold.Locks, command, subject string) {
 		var info leasehold.LockInfo
 		info, err = locks.Get(h.ctx, subject)
 		holders := mapped(info.Holders, func(h leasehold.HolderInfo) any {
-			return object{"owner": h.Owner, "token": fmt.Sprint(h.Token), "mode": h.Mode, "slot": h.Slot, "value": h.Value, "metadata": h.Metadata}
+			return object{
+				"owner": h.Owner, "token": fmt.Sprint(h.Token), "mode": h.Mode, "value": h.Value, "metadata": h.Metadata,
+				"slot": h.Slot, "slots": slotList(h.Slots()),
+			}
 		})
-		reservations := mapped(info.Reservations, func(r leasehold.Reservation) any { return object{"token": fmt.Sprint(r.Token), "slot": r.Slot} })
+		reservations := mapped(info.Reservations, func(r leasehold.Reservation) any {
+			return object{"token": fmt.Sprint(r.Token), "slot": r.Slot, "slots": slotList(r.Slots())}
+		})
 		result = object{"holders": holders, "reservations": reservations, "waiters": info.Waiters, "is_free": info.IsFree()}
 	}
 	if err != nil {

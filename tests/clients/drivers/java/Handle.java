@@ -1,4 +1,5 @@
 import static java.util.concurrent.TimeUnit.MILLISECONDS;
+import static java.util.stream.Collectors.joining;
 
 import java.io.IOException;
 import java.nio.file.Files;
@@ -196,6 +197,7 @@ final class Handle {
                 case "min_hold" -> request.minHold(millis(value));
                 case "max_hold" -> request.maxHold(millis(value));
                 case "lock_delay" -> request.lockDelay(millis(value));
+                case "priority" -> request.priority(Integer.parseInt(value));
                 case "value" -> request.value(value);
                 case "metadata" -> request.metadata(value);
                 case "actor" -> request.actor(value);
@@ -246,7 +248,7 @@ final class Handle {
         release = release == null ? held::close : release;
         report(
                 "held",
-                held.token() + (held.slot().isPresent() ? " " + held.slot().getAsInt() : ""));
+                held.token() + held.slots().stream().map(slot -> " " + slot).collect(joining()));
         reportLoss();
     }
 

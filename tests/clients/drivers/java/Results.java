@@ -1,3 +1,4 @@
+import java.util.List;
 import java.util.Optional;
 import java.util.OptionalInt;
 import leasehold.client.LockEvent;
@@ -10,12 +11,13 @@ final class Results {
         var holders = info.holders().stream()
                 .map(holder -> "{%s,\"owner\":%s,\"mode\":\"%s\",\"value\":%s,\"metadata\":%s}"
                         .formatted(
-                                grant(holder.token(), holder.slot()),
+                                grant(holder.token(), holder.slot(), holder.slots()),
                                 quote(holder.owner()),
                                 Driver.lowerCase(holder.mode()),
                                 quote(holder.value()),
                                 quote(holder.metadata())));
-        var reservations = info.reservations().stream().map(one -> "{" + grant(one.token(), one.slot()) + "}");
+        var reservations =
+                info.reservations().stream().map(one -> "{" + grant(one.token(), one.slot(), one.slots()) + "}");
         return "{\"holders\":%s,\"reservations\":%s,\"waiters\":%s,\"is_free\":%s}"
                 .formatted(holders.toList(), reservations.toList(), info.waiters(), info.isFree());
     }
@@ -34,7 +36,8 @@ final class Results {
         return '"' + text.replaceAll("[\"\\\\]", "\\\\$0") + '"';
     }
 
-    private static String grant(long token, OptionalInt slot) {
-        return "\"token\":\"" + token + "\",\"slot\":" + (slot.isPresent() ? slot.getAsInt() : "null");
+    private static String grant(long token, OptionalInt slot, List<Integer> slots) {
+        return "\"token\":\"" + token + "\",\"slot\":" + (slot.isPresent() ? slot.getAsInt() : "null") + ",\"slots\":"
+                + slots;
     }
 }

@@ -70,10 +70,11 @@ def parse_lock(text: str) -> Named:
 
 
 def describe_lock(info: LockInfo) -> object:
-    holders = [{name: getattr(holder, name) for name in ("owner", "token", "mode", "slot", "value", "metadata")} for holder in info.holders]
+    fields = "owner", "token", "mode", "slot", "slots", "value", "metadata"
+    holders = [{name: getattr(holder, name) for name in fields} for holder in info.holders]
     return {
         "holders": [{**holder, "token": str(holder["token"])} for holder in holders],
-        "reservations": [{"token": str(reservation.token), "slot": reservation.slot} for reservation in info.reservations],
+        "reservations": [{"token": str(one.token), "slot": one.slot, "slots": one.slots} for one in info.reservations],
         "waiters": info.waiter_count,
         "is_free": info.is_free,
     }
@@ -230,6 +231,7 @@ class Driver(ABC):
         """Creates the handle's lock. Returns its worker, and whether it waits without a limit."""
         options: dict[str, Any] = {name: unquote(value) for name, _, value in (word.partition("=") for word in words)}
         options.update({name: int(options[name]) / 1000 for name in ("min_hold", "max_hold", "at_least", "lock_delay") if name in options})
+        options["priority"] = int(options.get("priority", 0))
         task, actor, shared_object = options.pop("task", ""), options.pop("actor", ""), options.pop("object", "")
         timeout = None if wait == "forever" else sys.float_info.max if wait == "longest" else int(wait) / 1000
         names = map(parse_lock, locks.split(","))
@@ -243,7 +245,7 @@ class Driver(ABC):
 
         def on_grant() -> None:
             handle.cancel = lambda: None
-            report(handle.name, "held", " ".join(map(str, (lock.token, *lock.slots.values()))))
+            report(handle.name, "held", " ".join(map(str, (lock.token, *lock.slots_of(next(iter(lock.tokens)))))))
             self._start(handle, self._report_loss(handle, lost))
 
         async def work() -> None:

@@ -16,7 +16,7 @@ const LONGEST_MS = 2 ** 31 - 1;
 /** @type {Record<string, string>} */
 const ERRORS = { TimeoutError: "busy", AbortError: "cancelled", DeadlockError: "deadlock", LockLostError: "lost" };
 /** @type {Record<string, string>} */
-const DURATIONS = { min_hold: "minHoldMs", max_hold: "maxHoldMs", at_least: "atLeastMs", lock_delay: "lockDelayMs" };
+const NUMBERS = { min_hold: "minHoldMs", max_hold: "maxHoldMs", at_least: "atLeastMs", lock_delay: "lockDelayMs", priority: "priority" };
 const LEADER_TTL_MS = 600_000;
 const POLL_INTERVAL_MS = 20;
 const THROWN = new Error("the work failed");
@@ -95,7 +95,7 @@ class Handle {
     });
     const pairs = words.map((word) => word.split("="));
     const { task, ...options } = Object.fromEntries(
-      pairs.map(([key = "", value = ""]) => (key in DURATIONS ? [DURATIONS[key], Number(value)] : [key, decodeURIComponent(value)])),
+      pairs.map(([key = "", value = ""]) => (key in NUMBERS ? [NUMBERS[key], Number(value)] : [key, decodeURIComponent(value)])),
     );
     if (wait !== "forever" && wait !== "0") {
       const timeout = AbortSignal.timeout(wait === "longest" ? LONGEST_MS : Number(wait));
@@ -109,7 +109,7 @@ class Handle {
   reportGrant(lock) {
     if (lock === null) return this.report("busy");
     this.granted = lock;
-    this.report("held", `${lock.token} ${lock.slot ?? ""}`);
+    this.report("held", [lock.token, ...lock.slots].join(" "));
     // A loss that the release reveals is reported as its result.
     this.reportLoss(() => !this.isReleased);
   }
@@ -220,15 +220,16 @@ class Handle {
         return this.report("done");
       case "get": {
         const info = await client.locks.get(subject);
-        const holders = info.holders.map(({ owner, token, mode, slot, value, metadata }) => ({
+        const holders = info.holders.map(({ owner, token, mode, slot, slots = [], value, metadata }) => ({
           owner,
           token,
           mode,
           slot,
+          slots,
           value,
           metadata,
         }));
-        const reservations = info.reservations.map(({ token, slot }) => ({ token, slot }));
+        const reservations = info.reservations.map(({ token, slot, slots = [] }) => ({ token, slot, slots }));
         const result = { holders, reservations, waiters: info.waiterCount, is_free: info.isFree };
         const text = JSON.stringify(result, (_, value) => (typeof value === "bigint" ? String(value) : (value ?? null)));
         return this.report("result", text);
