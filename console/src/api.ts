@@ -6,8 +6,21 @@ import { Store } from "./cell.js";
 export interface Mode {
   mode: string;
   permits?: number;
+  /** The limit in the request. It does not count while the lock has a `Semaphore`. */
   limit?: number;
   slot?: number;
+  /** Absent before format level 10, and for a grant of more than 256 permits. */
+  slots?: number[];
+}
+
+/** The limit that the cluster stores for a lock, and its use. */
+export interface Semaphore {
+  limit: number;
+  excluded: number[];
+  /** Can exceed the capacity after the pool has shrunk. */
+  used_permits: number;
+  /** Slots that are still in use, although they are excluded or no longer below the limit. */
+  draining_slots: number[];
 }
 
 export interface Holder extends Mode {
@@ -35,6 +48,9 @@ export interface Waiter extends Mode {
   actor: string | null;
   metadata: string;
   converts: string | null;
+  priority?: number;
+  /** Whether it requests more permits than the capacity of one of its locks, which may be another than this one. */
+  oversized?: boolean;
 }
 
 /** The rest of the minimum hold of a grant that has ended. */
@@ -52,10 +68,12 @@ export interface LockKey {
 export interface Lock extends LockKey {
   holders: Holder[];
   holder_count: number;
+  /** In queue order: by priority, and then by arrival. */
   waiters: Waiter[];
   waiter_count: number;
   delay_left_ms: number;
   reservations?: Reservation[];
+  semaphore?: Semaphore;
   last_lost: { token: string; reason: string | null; note: string; ago_ms: number } | null;
 }
 

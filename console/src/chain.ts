@@ -46,6 +46,15 @@ const SAME_OWNER_MAX = 20;
 /** Identifies a lock across namespaces. */
 export const lockId = ({ namespace, name }: Pick<Lock, "namespace" | "name">) => `${namespace}\n${name}`;
 
+/**
+ * Returns how many waiters the lock's holders block. An oversized waiter is blocked by a stored limit instead. Waiters that the node did
+ * not list count as blocked, unless all listed ones are oversized, as in a paused pool.
+ */
+export function countBlocked({ waiters, waiter_count }: Lock): number {
+  const oversized = waiters.filter((waiter) => waiter.oversized).length;
+  return oversized === waiters.length ? 0 : waiter_count - oversized;
+}
+
 function actorKey(lease: string | null, actor: string | null): string {
   return lease ? `${lease}\n${actor ?? ""}` : "";
 }
@@ -67,7 +76,9 @@ export class WaitGraph {
   }
 
   private add(entry: QueueEntry): void {
-    const { lease, actor, owner } = entry.waiter;
+    const { lease, actor, owner, oversized } = entry.waiter;
+    // No release would end this wait, so it links to no holder (M146).
+    if (oversized) return;
     const key = actorKey(lease, actor);
     if (key && !this.byActor.has(key)) this.byActor.set(key, entry);
     const entries = this.byOwner.get(owner);

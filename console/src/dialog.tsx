@@ -4,9 +4,10 @@ import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { Fragment, h, type ComponentChildren } from "./preact.js";
 
 const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
+const TOKEN_REQUIRED_MESSAGE = "Enter an access token or, if the cluster does not require tokens, this node's console-password.";
 const REASON_BYTES_MAX = 512;
 
-/** Returns whether the node would reject every credential. */
+/** Returns whether the node would reject every credential for an admin's action. */
 const lacksCredentials = (status: ConsoleStatus) => !status.has_admin_token && (status.requires_tokens || !status.has_password);
 
 function MissingCredentialsNotice({ requiresTokens }: { requiresTokens: boolean }) {
@@ -36,6 +37,10 @@ interface DialogProps<T> {
   label: string;
   /** Always prompts for a token, which the caller keeps. */
   isSignIn?: boolean;
+  /** The label of the button that closes the dialog, by default "Cancel". */
+  dismissLabel?: string;
+  /** Whether a token with the role `use` can be enough. The status does not report whether one exists. */
+  acceptsUseRole?: boolean;
   /** The owner who will see the reason. If omitted, the dialog has no reason field. */
   reasonRecipient?: ComponentChildren;
   run: (credential: string, reason: string) => Promise<T>;
@@ -44,10 +49,11 @@ interface DialogProps<T> {
   onClose: () => void;
 }
 
-/** A confirmation dialog for a destructive action. Prompts for an admin credential if needed. */
-export function Dialog<T>({ title, children, command, label, isSignIn, reasonRecipient, run, onDone, onClose }: DialogProps<T>) {
+/** A confirmation dialog for a destructive action. Prompts for a credential if needed. */
+export function Dialog<T>(props: DialogProps<T>) {
+  const { title, children, command, label, dismissLabel = "Cancel", isSignIn, acceptsUseRole, reasonRecipient, run, onDone, onClose } = props;
   const status = useContext(ClusterContext)?.console;
-  const isImpossible = !!status && lacksCredentials(status);
+  const isImpossible = !!status && lacksCredentials(status) && !acceptsUseRole;
   const dialog = useRef<HTMLDialogElement>(null);
   const [reason, setReason] = useState("");
   const [secret, setSecret] = useState("");
@@ -78,10 +84,12 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
       const isApiError = error instanceof ApiError;
       if (isApiError && [401, 403].includes(error.status)) setNeedsSecret(true);
       if (!isApiError) setError("No response: the request may have taken effect. Retrying is safe.");
-      else setError(error.reason === "TOKEN_NEEDED" ? ADMIN_REQUIRED_MESSAGE : error.message);
+      else if (error.reason === "TOKEN_NEEDED") setError(acceptsUseRole ? TOKEN_REQUIRED_MESSAGE : ADMIN_REQUIRED_MESSAGE);
+      else setError(error.message);
     }
     setBusy(false);
   };
+  const tokenLabel = acceptsUseRole ? "Access token" : "Admin token";
   const isUnencrypted = location.protocol === "http:" && !/^(localhost|127\..*|\[::1\])$/.test(location.hostname);
   return (
     // A request that was sent cannot be cancelled, so the dialog stays open until it has a result.
@@ -90,6 +98,9 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
         <h2 id="asked">{title}</h2>
         {children}
         {isImpossible && <MissingCredentialsNotice requiresTokens={status.requires_tokens} />}
+        {acceptsUseRole && status && lacksCredentials(status) && !status.requires_tokens && (
+          <p class="setup">This node has no console password. Enter an access token, or use the command line.</p>
+        )}
         {!isImpossible && reasonRecipient && (
           <label>
             <span>Reason (logged, and shown to {reasonRecipient})</span>
@@ -106,7 +117,7 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
         )}
         {!isImpossible && needsSecret && (
           <label>
-            <span>{isSignIn ? "Admin token" : "Admin token or console password (used for this action only)"}</span>
+            <span>{isSignIn ? tokenLabel : `${tokenLabel} or console password (used for this action only)`}</span>
             <input
               name="secret"
               type="password"
@@ -126,7 +137,7 @@ export function Dialog<T>({ title, children, command, label, isSignIn, reasonRec
         </p>
         <footer>
           <button type="button" disabled={isBusy} onClick={() => dialog.current!.close()}>
-            Cancel
+            {dismissLabel}
           </button>
           {!isImpossible && (
             // A button that is really disabled loses the focus.

@@ -1,12 +1,13 @@
-// Force-releasing a lock: what would remain of it, and what did.
+// Force-releasing a lock and cancelling waits: what each would change, and what it did.
 
-import { call, type Holder, type Lock } from "./api.js";
+import { ApiError, call, type Holder, type Lock } from "./api.js";
 import { Dialog } from "./dialog.js";
 import { describeGrant } from "./holder.js";
 import { useLayoutEffect, useRef } from "./hooks.js";
-import { Fragment, h } from "./preact.js";
+import { refreshAll } from "./poll.js";
+import { Fragment, h, type ComponentChildren } from "./preact.js";
 import { Command, Duration, Text } from "./text.js";
-import { formatDuration, shellOperands, shellQuote } from "./words.js";
+import { capacityOf, formatDuration, pluralize, shellOperands, shellQuote } from "./words.js";
 
 /** The number of owners that a sentence names. */
 const OWNERS_MAX = 3;
@@ -25,17 +26,22 @@ function RemainingHolders({ holders, count }: { holders: Holder[]; count: number
   );
 }
 
+const isPaused = ({ semaphore }: Lock) => !!semaphore && !capacityOf(semaphore);
+
 function Consequences({ lock, holder }: { lock: Lock; holder: Holder }) {
   const others = lock.holders.filter(({ token }) => token !== holder.token);
   const otherCount = lock.holder_count - (lock.holders.length - others.length);
   const delayMs = Math.max(holder.lock_delay_ms ?? 0, lock.delay_left_ms);
   // The holder's own upgrade ends with its grant.
-  const next = lock.waiters.find((waiter) => waiter.converts !== holder.token);
+  const next = lock.waiters.find((waiter) => waiter.converts !== holder.token && !waiter.oversized);
+  const { semaphore } = lock;
+  const staysFull = semaphore && semaphore.used_permits - (holder.permits ?? 0) >= capacityOf(semaphore);
+  const queueState = lock.waiters.some((waiter) => waiter.oversized) ? "Only oversized waiters are queued" : "The queue is empty";
   return (
     <ul>
       <li>
-        <Text of={holder.owner} /> loses {holder.mode === "permits" ? describeGrant(holder) : "the lock"} immediately. The client is not
-        notified until its next request and may keep writing until then.
+        <Text of={holder.owner} /> loses {holder.mode === "permits" ? describeGrant(holder, semaphore) : "the lock"} immediately. The
+        client is not notified until its next request and may keep writing until then.
       </li>
       {otherCount > 0 && (
         <li>
@@ -44,12 +50,13 @@ function Consequences({ lock, holder }: { lock: Lock; holder: Holder }) {
       )}
       {delayMs > 0 && <li>The lock cannot be acquired for {formatDuration(delayMs)} (lock delay).</li>}
       {lock.reservations && <li>The minimum hold of an earlier holder still applies.</li>}
+      {staysFull && <li>No permit becomes available, because the pool {isPaused(lock) ? "is paused" : "has shrunk"}.</li>}
       {next ? (
         <li>
           <Text of={next.owner} /> is next in the queue.
         </li>
       ) : (
-        !otherCount && !delayMs && !lock.reservations && <li>The queue is empty, so the lock will be free.</li>
+        !otherCount && !delayMs && !lock.reservations && !staysFull && <li>{queueState}, so the lock will be free.</li>
       )}
     </ul>
   );
@@ -106,9 +113,10 @@ function Changes({ before, lock, fetchedAt }: { before: Lock; lock: Lock; fetche
   const isComplete = before.holder_count === before.holders.length;
   const successors = lock.holders.filter(({ token }) => isComplete && !earlierTokens.has(token));
   const remaining = lock.holders.filter((holder) => !successors.includes(holder));
+  const idleState = isPaused(lock) ? "The pool is still paused." : "It is now free.";
   return (
     <>
-      {successors.slice(0, OWNERS_MAX).map((holder) => [<Text of={holder.owner} />, ` now holds ${describeGrant(holder)}. `])}
+      {successors.slice(0, OWNERS_MAX).map((holder) => [<Text of={holder.owner} />, ` now holds ${describeGrant(holder, lock.semaphore)}. `])}
       {successors.length > OWNERS_MAX && `${successors.length - OWNERS_MAX} more acquired it too. `}
       <RemainingHolders holders={remaining} count={lock.holder_count - successors.length} />
       {lock.delay_left_ms > 0 && (
@@ -116,20 +124,104 @@ function Changes({ before, lock, fetchedAt }: { before: Lock; lock: Lock; fetche
           It cannot be acquired for another <Duration ms={lock.delay_left_ms} at={fetchedAt} isCountdown /> (lock delay).
         </>
       )}
-      {!lock.holder_count && !lock.delay_left_ms && (lock.reservations ? "A minimum hold still applies." : "It is now free.")}
+      {!lock.holder_count && !lock.delay_left_ms && (lock.reservations ? "A minimum hold still applies." : idleState)}
     </>
+  );
+}
+
+/** Takes the focus, because the button that opened the dialog may be gone. */
+function Outcome({ children }: { children: ComponentChildren }) {
+  const paragraph = useRef<HTMLParagraphElement>(null);
+  useLayoutEffect(() => paragraph.current!.focus(), []);
+  return (
+    <p class="outcome" role="status" tabIndex={-1} ref={paragraph}>
+      {children}
+    </p>
   );
 }
 
 export function ForceReleaseOutcome({ result, lock, fetchedAt }: { result: ForceReleaseResult; lock: Lock; fetchedAt: number }) {
   const { holder, before, wasReleased } = result;
-  const paragraph = useRef<HTMLParagraphElement>(null);
-  useLayoutEffect(() => paragraph.current!.focus(), []);
   const predatesRelease = lock.holders.some(({ token }) => token === holder.token);
   return (
-    <p class="outcome" role="status" tabIndex={-1} ref={paragraph}>
+    <Outcome>
       {wasReleased ? "Released from " : "The lock was no longer held by "}
       <Text of={holder.owner} />. {!predatesRelease && <Changes before={before} lock={lock} fetchedAt={fetchedAt} />}
-    </p>
+    </Outcome>
+  );
+}
+
+export interface CancelResult {
+  owner: string;
+  cancelled: number;
+  /** Distinguishes repeated results for one owner. */
+  doneAt: number;
+}
+
+interface CancelWaitDialogProps {
+  lock: Lock;
+  owner: string;
+  onDone: (result: CancelResult) => void;
+  onClose: () => void;
+}
+
+/** Cancels all waits of an owner for one lock. */
+export function CancelWaitDialog({ lock, owner, onDone, onClose }: CancelWaitDialogProps) {
+  /** Includes the attempts that were partly denied. */
+  const total = useRef(0);
+  const run = async (credential: string) => {
+    const request = { namespace: lock.namespace, name: lock.name, owner };
+    const { cancelled, denied } = await call<{ cancelled: number; denied: number }>("cancel", request, credential);
+    total.current += cancelled;
+    if (!denied) return { owner, cancelled: total.current, doneAt: performance.now() };
+    refreshAll();
+    // The status keeps the dialog open, and makes it prompt for another credential.
+    const done = total.current ? `Cancelled ${pluralize(total.current, "wait")}. ` : "";
+    const rest = `${pluralize(denied, "waiter")} of another principal ${denied === 1 ? "is" : "are"} still queued.`;
+    throw new ApiError(403, "ACCESS_DENIED", `${done}${rest} Enter that principal's token or an admin token.`);
+  };
+  const count = lock.waiters.filter((waiter) => waiter.owner === owner).length;
+  const isComplete = lock.waiters.length === lock.waiter_count;
+  const ownerName = <Text of={owner} />;
+  const ownerFlag = `--owner${owner.startsWith("-") ? "=" : " "}${shellQuote(owner)}`;
+  return (
+    <Dialog
+      title={
+        <>
+          Cancel the {count > 1 ? "waits" : "wait"} of {ownerName} for <Text of={lock.name} /> in namespace <Text of={lock.namespace} />?
+        </>
+      }
+      label={count > 1 ? "Cancel waits" : "Cancel wait"}
+      dismissLabel="Keep waiting"
+      acceptsUseRole
+      command={() => <Command subcommand="cancel" rest={`${ownerFlag} ${shellOperands(lock.name)}`} />}
+      run={run}
+      onDone={onDone}
+      onClose={onClose}
+    >
+      <ul>
+        {count || !isComplete ? (
+          <li>
+            This removes every waiter with this owner from the queue: currently {!isComplete && "at least "}
+            {count} of {pluralize(lock.waiter_count, "waiter")}.
+          </li>
+        ) : (
+          <li class="warn">{ownerName} is no longer queued.</li>
+        )}
+        <li>A cancelled request fails with an error, and also stops waiting for its other locks.</li>
+        <li>No holder loses the lock.</li>
+      </ul>
+    </Dialog>
+  );
+}
+
+export function CancelOutcome({ result: { owner, cancelled }, lock }: { result: CancelResult; lock: Lock }) {
+  return (
+    <Outcome>
+      {cancelled ? `Cancelled ${pluralize(cancelled, "wait")} of ` : "Nothing was cancelled: "}
+      <Text of={owner} />
+      {cancelled ? "." : " was no longer queued."}
+      {lock.holders.some((holder) => holder.owner === owner) && " A client with this owner holds the lock."}
+    </Outcome>
   );
 }

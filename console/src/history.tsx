@@ -99,8 +99,11 @@ function Timeline({ history }: { history: History }) {
   );
 }
 
+/** An entry has the limit of its request, which a stored limit replaces. The capacity at that time is unknown. */
+const withoutLimits = (history: History) => ({ ...history, entries: history.entries.map((entry) => ({ ...entry, limit: 0 })) });
+
 /** The current and recent holders of a lock, newest first. */
-export function LockHistory({ namespace, name }: { namespace: string; name: string }) {
+export function LockHistory({ namespace, name, hasStoredLimit }: { namespace: string; name: string; hasStoredLimit: boolean }) {
   const [limit, setLimit] = useState(LIMIT);
   const { data, fetchedAt, error } = usePoll<History>("history", { namespace, name, limit }, POLL_MS);
   return (
@@ -115,7 +118,7 @@ export function LockHistory({ namespace, name }: { namespace: string; name: stri
           {data.last_failed_try_unix_ms && `, most recently at ${formatTimestamp(data.last_failed_try_unix_ms, data.now_unix_ms)}`}
         </p>
       )}
-      {data && data.entries.length > 0 && <Timeline history={data} />}
+      {data && data.entries.length > 0 && <Timeline history={hasStoredLimit ? withoutLimits(data) : data} />}
       {data?.truncated && limit < LIMIT_MAX && (
         <button type="button" onClick={() => setLimit(LIMIT_MAX)}>
           Show older entries

@@ -1,10 +1,11 @@
-import type { Holder } from "./api.js";
+import type { Holder, Semaphore } from "./api.js";
 import { h } from "./preact.js";
 import { Details, Duration, Text } from "./text.js";
-import { formatDuration } from "./words.js";
+import { formatDuration, formatPermits, formatRanges, formatSlots, slotsOf } from "./words.js";
 
-export function describeGrant({ mode, permits, limit }: Holder): string {
-  if (mode === "permits") return `${permits} of ${limit} permits`;
+export function describeGrant(holder: Holder, semaphore: Semaphore | undefined): string {
+  const { mode } = holder;
+  if (mode === "permits") return formatPermits(holder, semaphore);
   return mode === "exclusive" ? "this lock" : `this lock in ${mode} mode`;
 }
 
@@ -38,17 +39,26 @@ function LastRenewal({ holder: { ttl_ms = 0, left_ms, renewed }, fetchedAt, isSt
   );
 }
 
+interface HolderCardProps extends RenewalProps {
+  semaphore: Semaphore | undefined;
+  onForceRelease: () => void;
+}
+
 /** Shows a holder, how long it has held the lock, and whether it is still renewing. */
-export function HolderCard({ holder, fetchedAt, isStale, onForceRelease }: RenewalProps & { onForceRelease: () => void }) {
+export function HolderCard({ holder, semaphore, fetchedAt, isStale, onForceRelease }: HolderCardProps) {
   const { principal, token, lease, actor, metadata, value, value_hex } = holder;
-  const details = { principal, slot: holder.slot?.toString(), token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
+  const slots = slotsOf(holder);
+  const draining = slots.filter((slot) => semaphore?.draining_slots.includes(slot));
+  const slotDetails = { [slots.length === 1 ? "slot" : "slots"]: formatRanges(slots) };
+  const details = { principal, ...slotDetails, token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
   return (
     <li class="holder">
       <p>
         <strong>
           <Text of={holder.owner} />
         </strong>{" "}
-        has held {describeGrant(holder)} for <Duration ms={holder.held_ms} at={fetchedAt} />
+        has held {describeGrant(holder, semaphore)} for <Duration ms={holder.held_ms} at={fetchedAt} />
+        {draining.length > 0 && <small class="line warn">{formatSlots(draining)} draining</small>}
       </p>
       <LastRenewal holder={holder} fetchedAt={fetchedAt} isStale={isStale} />
       <Details of={details} />

@@ -19,6 +19,7 @@ const SHORTCUTS = [
   ["Enter", "Open"],
   ["Esc", "Close"],
   ["t", "Force-release the lock you are viewing"],
+  ["c", "Cancel the first wait in its queue"],
   [`1 to ${VIEWS.length}`, "Switch tabs"],
   ["?", "Show this help"],
 ];
@@ -58,6 +59,7 @@ export function KeyboardShortcuts() {
         k: () => moveFocus(-1),
         ArrowUp: () => moveFocus(-1),
         t: () => document.querySelector<HTMLElement>("[data-take]")?.click(),
+        c: () => document.querySelector<HTMLElement>("[data-cancel]")?.click(),
         "?": () => setShown(true),
       }[event.key];
       const view = VIEWS[Number(event.key) - 1];

@@ -1,4 +1,4 @@
-import type { Holder, Lock, LockKey, Locks } from "./api.js";
+import type { Holder, Lock, LockKey, Locks, Mode, Semaphore } from "./api.js";
 import { lockId, WaitGraph } from "./chain.js";
 import { useMemo } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
@@ -7,15 +7,27 @@ import { href, isAllNamespaces, namespaceFilter, namespacesOf, navigate, pageTok
 import { InNamespace, OtherNamespaces } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
-import { shellOperands } from "./words.js";
+import { capacityOf, formatDraining, formatPermits, formatSlots, formatStoredLimit, shellOperands, slotsOf } from "./words.js";
 
 export const PAGE_SIZE = 100;
 const POLL_MS = 3_000;
 
 /** Formats a mode as a suffix such as ` shared` or ` 2 of 5 permits`. Returns an empty string for exclusive mode. */
-export function formatMode({ mode, permits, limit, slot }: { mode: string; permits?: number; limit?: number; slot?: number }): string {
-  if (slot !== undefined) return ` ${permits} of ${limit} permits, slot ${slot}`;
-  return mode === "exclusive" ? "" : mode === "permits" ? ` ${permits} of ${limit} permits` : ` ${mode}`;
+export function formatMode(request: Mode, semaphore?: Semaphore): string {
+  if (request.mode !== "permits") return request.mode === "exclusive" ? "" : ` ${request.mode}`;
+  const slots = slotsOf(request);
+  return ` ${formatPermits(request, semaphore)}${slots.length ? `, ${formatSlots(slots)}` : ""}`;
+}
+
+/** Summarizes a stored limit, and what is draining. */
+function StoredLimit({ semaphore }: { semaphore: Semaphore }) {
+  const draining = formatDraining(semaphore);
+  return (
+    <small class="line pool">
+      <span class={capacityOf(semaphore) ? "" : "warn"}>{formatStoredLimit(semaphore)}</span>
+      {draining && [", ", <span class="warn">{draining}</span>]}
+    </small>
+  );
 }
 
 export const longestWait = (lock: Lock) => Math.max(0, ...lock.waiters.map((waiter) => waiter.waited_ms));
@@ -24,11 +36,13 @@ function HeldBy({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
   const first: Holder | undefined = lock.holders[0];
   if (first) {
     const others = lock.holder_count - 1;
+    const { semaphore } = lock;
+    const shared = semaphore ? formatPermits({ ...first, permits: semaphore.used_permits }, semaphore) : `${first.limit} permits`;
     return (
       <>
         <Text of={first.owner} />
         {others > 0 && <small> and {others} more</small>}
-        <small class="line">{others > 0 && first.limit ? `sharing ${first.limit} permits` : formatMode(first)}</small>
+        <small class="line">{others > 0 && first.mode === "permits" ? `sharing ${shared}` : formatMode(first, semaphore)}</small>
       </>
     );
   }
@@ -81,6 +95,7 @@ function LockRow({ lock, fetchedAt, isRemoved, isFirst, root }: LockRowProps) {
       </th>
       <td class="by">
         <HeldBy lock={lock} fetchedAt={fetchedAt} />
+        {lock.semaphore && <StoredLimit semaphore={lock.semaphore} />}
         {root && (
           <small class="line root">
             blocked by <Text of={root.owner} />

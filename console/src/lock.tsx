@@ -1,6 +1,8 @@
-import type { Holder, Lock, Locks, Waiter } from "./api.js";
+import type { Holder, Lock, Locks, Semaphore, Waiter } from "./api.js";
+import { countBlocked } from "./chain.js";
 import { Events } from "./events.js";
-import { ForceReleaseDialog, ForceReleaseOutcome, type ForceReleaseResult } from "./force.js";
+import { CancelOutcome, CancelWaitDialog, ForceReleaseDialog, ForceReleaseOutcome } from "./force.js";
+import type { CancelResult, ForceReleaseResult } from "./force.js";
 import { LockHistory } from "./history.js";
 import { HolderCard } from "./holder.js";
 import { useLayoutEffect, useRef, useState } from "./hooks.js";
@@ -11,7 +13,7 @@ import { BlockingChain } from "./root.js";
 import { href } from "./route.js";
 import { InNamespace, OtherNamespaces } from "./scope.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
-import { describeEndReason, shellOperands } from "./words.js";
+import { capacityOf, describeEndReason, formatDraining, formatPermits, formatStoredLimit, shellOperands } from "./words.js";
 
 const POLL_MS = 3_000;
 /** The number of holders or waiters shown until the list is expanded. */
@@ -40,18 +42,43 @@ function ExpandableList<T>({ of, count, children }: { of: T[]; count: number; ch
   );
 }
 
-function Queue({ lock, fetchedAt }: { lock: Lock; fetchedAt: number }) {
+function Pool({ semaphore }: { semaphore: Semaphore }) {
+  const draining = formatDraining(semaphore);
+  const used = formatPermits({ mode: "permits", permits: semaphore.used_permits }, semaphore);
+  return (
+    <div class="pool">
+      <p>
+        Semaphore: <strong>{formatStoredLimit(semaphore)}</strong>
+      </p>
+      <p>
+        {used} in use{draining && [", ", <span class="warn">{draining}</span>]}
+      </p>
+      {!capacityOf(semaphore) && <p class="warn">No permits are granted until an admin changes the stored limit.</p>}
+    </div>
+  );
+}
+
+function Queue({ lock, fetchedAt, onCancel }: { lock: Lock; fetchedAt: number; onCancel: (owner: string) => void }) {
+  // In a paused pool every request for permits is oversized, which the summary above the queue already explains.
+  const isExplained = (waiter: Waiter) => waiter.mode === "permits" && lock.semaphore && !capacityOf(lock.semaphore);
   const line = (waiter: Waiter) => (
     <li key={waiter.position} class="waiter">
       <span class="n">{waiter.position}.</span>
       <span>
         <Text of={waiter.owner} />
         <small>
-          {formatMode(waiter)}
+          {formatMode(waiter, lock.semaphore)}
           {waiter.converts && " upgrading to exclusive"}
-        </small>
+        </small>{" "}
+        {!!waiter.priority && <span class="badge running">priority {waiter.priority}</span>}
       </span>
       <Duration ms={waiter.waited_ms} at={fetchedAt} />
+      <button type="button" class="act" data-cancel onClick={() => onCancel(waiter.owner)}>
+        Cancel wait…
+      </button>
+      {waiter.oversized && !isExplained(waiter) && (
+        <small class="warn">Oversized: needs more permits than a stored limit allows, so others pass it.</small>
+      )}
     </li>
   );
   return (
@@ -73,15 +100,22 @@ interface LockDetailsProps {
 
 function LockDetails({ lock, fetchedAt, isStale, contended }: LockDetailsProps) {
   const [selected, select] = useState<Holder>();
-  const [result, setResult] = useState<ForceReleaseResult>();
-  const { last_lost: lost } = lock;
-  const done = (result: ForceReleaseResult) => {
+  const [ownerToCancel, setOwnerToCancel] = useState<string>();
+  const [result, setResult] = useState<ForceReleaseResult | CancelResult>();
+  const { last_lost: lost, semaphore } = lock;
+  const done = (result: ForceReleaseResult | CancelResult) => {
     setResult(result);
     refreshAll();
   };
   return (
     <>
-      {result && <ForceReleaseOutcome key={result.holder.token} result={result} lock={lock} fetchedAt={fetchedAt} />}
+      {result &&
+        ("holder" in result ? (
+          <ForceReleaseOutcome key={result.holder.token} result={result} lock={lock} fetchedAt={fetchedAt} />
+        ) : (
+          <CancelOutcome key={result.doneAt} result={result} lock={lock} />
+        ))}
+      {semaphore && <Pool semaphore={semaphore} />}
       {/* After a force-release, changing the key resets the section heights. */}
       <div key={result && lock.holders[0]?.token}>
         <NonShrinkingSection>
@@ -102,22 +136,29 @@ function LockDetails({ lock, fetchedAt, isStale, contended }: LockDetailsProps) 
               {(reservation) => (
                 <li key={reservation.token} class="warn">
                   Reserved for another <Duration ms={reservation.left_ms} at={fetchedAt} isCountdown /> (minimum hold of{" "}
-                  <Text of={reservation.owner} />, token {reservation.token}).<small>{formatMode(reservation)}</small>
+                  <Text of={reservation.owner} />, token {reservation.token}).<small>{formatMode(reservation, semaphore)}</small>
                 </li>
               )}
             </ExpandableList>
           )}
           <ExpandableList of={lock.holders} count={lock.holder_count}>
             {(holder) => (
-              <HolderCard key={holder.token} holder={holder} fetchedAt={fetchedAt} isStale={isStale} onForceRelease={() => select(holder)} />
+              <HolderCard
+                key={holder.token}
+                holder={holder}
+                semaphore={semaphore}
+                fetchedAt={fetchedAt}
+                isStale={isStale}
+                onForceRelease={() => select(holder)}
+              />
             )}
           </ExpandableList>
         </NonShrinkingSection>
         <NonShrinkingSection>
-          {lock.waiter_count > 0 && <BlockingChain start={{ lock, fetchedAt }} contended={contended} />}
+          {countBlocked(lock) > 0 && <BlockingChain start={{ lock, fetchedAt }} contended={contended} />}
         </NonShrinkingSection>
         <NonShrinkingSection>
-          <Queue lock={lock} fetchedAt={fetchedAt} />
+          <Queue lock={lock} fetchedAt={fetchedAt} onCancel={setOwnerToCancel} />
         </NonShrinkingSection>
         {lost && (
           <p class="dim before">
@@ -131,6 +172,9 @@ function LockDetails({ lock, fetchedAt, isStale, contended }: LockDetailsProps) 
         )}
       </div>
       {selected && <ForceReleaseDialog lock={lock} holder={selected} onDone={done} onClose={() => select(undefined)} />}
+      {ownerToCancel !== undefined && (
+        <CancelWaitDialog lock={lock} owner={ownerToCancel} onDone={done} onClose={() => setOwnerToCancel(undefined)} />
+      )}
     </>
   );
 }
@@ -162,7 +206,7 @@ export function LockPanel({ namespace, name, contended }: { namespace: string; n
       ) : (
         <Placeholder error={error} />
       )}
-      {shown.lock && <LockHistory namespace={namespace} name={name} />}
+      {shown.lock && <LockHistory namespace={namespace} name={name} hasStoredLimit={!!shown.lock.semaphore} />}
       {shown.lock && <Events namespace={namespace} name={name} onEvent={refresh} />}
       <Command subcommand="get" rest={shellOperands(name)} />
     </aside>

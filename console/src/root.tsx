@@ -1,5 +1,5 @@
 import type { Locks } from "./api.js";
-import { lockId, WaitGraph, type LockSnapshot, type Link } from "./chain.js";
+import { countBlocked, lockId, WaitGraph, type LockSnapshot, type Link } from "./chain.js";
 import { Events } from "./events.js";
 import { useMemo } from "./hooks.js";
 import { LockName } from "./list.js";
@@ -26,8 +26,8 @@ function HeldLock({ link: { lock, holder }, isOpen }: { link: Link; isOpen?: boo
 /** Shows the chain from a lock's waiters to the root blocker. */
 export function BlockingChain({ start, contended }: { start: LockSnapshot; contended: Poll<Locks> }) {
   const { links, isCycle, isComplete } = useChain(start, contended);
-  const [first] = start.lock.waiters;
-  const count = start.lock.waiter_count;
+  const first = start.lock.waiters.find((waiter) => !waiter.oversized);
+  const count = countBlocked(start.lock);
   return (
     <>
       <h3>Blocking chain</h3>
@@ -80,15 +80,18 @@ export function TopBlockers({ contended }: { contended: Poll<Locks> }) {
     const found = new Map<string, { link: Link; waiting: number }>();
     for (const lock of pages[0]!.locks) {
       const link = waits.chain({ lock, fetchedAt: contended.fetchedAt }).links.at(-1)!;
-      if (!link.holder) continue;
+      const blocked = countBlocked(lock);
+      if (!link.holder || !blocked) continue;
       const root = found.get(link.holder.token) ?? { link, waiting: 0 };
-      root.waiting += lock.waiter_count;
+      root.waiting += blocked;
       found.set(link.holder.token, root);
     }
     return [...found.values()].sort((one, other) => other.waiting - one.waiting).slice(0, ROOTS_MAX);
   }, [contended.data]);
   const { rows, interactionHandlers } = useStableRows(roots, ({ link }) => link.holder!.token, contended.queryKey);
-  const emptyTitle = isAllNamespaces(current) ? "Nothing is blocked" : "Nothing is blocked in this namespace";
+  // A lock can have waiters without a blocking holder, for example while it is paused.
+  const subject = contended.data?.locks.length ? "No holder blocks a waiter" : "Nothing is blocked";
+  const emptyTitle = isAllNamespaces(current) ? subject : `${subject} in this namespace`;
   return (
     <aside class="panel roots" aria-labelledby="roots">
       <h2 id="roots">{rows.length || !contended.data ? "Top blockers" : emptyTitle}</h2>

@@ -53,7 +53,8 @@ function SessionRow({
         {shown.map((grant) => (
           <a key={grant.token} href={href({ lock: grant.name })}>
             <Text of={grant.name} />
-            <small>{formatMode(grant)}</small>
+            {/* The list does not show whether a stored limit replaces that of the request. */}
+            <small>{formatMode({ ...grant, limit: 0 })}</small>
           </a>
         ))}
         {more > 0 && (isExpanded ? <small>and {more} more</small> : <button onClick={() => setExpanded(true)}>and {more} more</button>)}

@@ -1,5 +1,7 @@
 // Formatting and escaping of text for display and for shell commands.
 
+import type { Mode, Semaphore } from "./api.js";
+
 /** Matches characters that are invisible, are easily confused, or change the text direction. The CLI escapes the same ones. */
 const INVISIBLE = /(?! )[\p{Cc}\p{Cf}\p{Cs}\p{Z}\u0300-\u036f]|^ +| +$/gu;
 /** Zero-width joiners and non-joiners, which some scripts and emoji require. */
@@ -51,6 +53,42 @@ export function shellQuote(text: string): string {
 
 /** Formats a count with its noun, such as `1 lock` or `2 locks`. */
 export const pluralize = (count: number, noun: string) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+
+export const capacityOf = ({ limit, excluded }: Semaphore) => limit - excluded.length;
+
+/** Formats a request's permits, such as `2 of 5 permits`. The total is omitted if it is unknown or 0. */
+export function formatPermits({ permits = 0, limit }: Mode, semaphore?: Semaphore): string {
+  const total = semaphore ? capacityOf(semaphore) : limit;
+  return total ? `${permits} of ${pluralize(total, "permit")}` : pluralize(permits, "permit");
+}
+
+export const slotsOf = ({ slot, slots }: Mode) => slots ?? (slot === undefined ? [] : [slot]);
+
+/** Formats ascending numbers, with runs of three or more as ranges: `0–3, 6, 7`. */
+export function formatRanges(numbers: number[]): string {
+  const runs: number[][] = [];
+  for (const number of numbers) {
+    if (runs.at(-1)?.at(-1) === number - 1) runs.at(-1)!.push(number);
+    else runs.push([number]);
+  }
+  return runs.map((run) => (run.length > 2 ? `${run[0]}–${run.at(-1)}` : run.join(", "))).join(", ");
+}
+
+export const formatSlots = (slots: number[]) => `${slots.length === 1 ? "slot" : "slots"} ${formatRanges(slots)}`;
+
+/** Formats a stored limit, such as `limit 4, slot 2 excluded`. */
+export function formatStoredLimit({ limit, excluded }: Semaphore): string {
+  if (!limit) return "paused";
+  return excluded.length ? `limit ${limit}, ${formatSlots(excluded)} excluded` : `limit ${limit}`;
+}
+
+/** Formats what is still in use although it is out of service, or returns an empty string. */
+export function formatDraining(semaphore: Semaphore): string {
+  if (semaphore.draining_slots.length) return `${formatSlots(semaphore.draining_slots)} draining`;
+  // A grant of more than 256 permits has no slots.
+  const excess = semaphore.used_permits - capacityOf(semaphore);
+  return excess > 0 ? `${pluralize(excess, "permit")} draining` : "";
+}
 
 /** Labels for the reasons why a grant or a wait ended. */
 const END_LABELS: Record<string, string> = {

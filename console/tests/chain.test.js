@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import test from "node:test";
 
-import { WaitGraph } from "../../crates/frontend/src/http/console/chain.js";
+import { countBlocked, WaitGraph } from "../../crates/frontend/src/http/console/chain.js";
 
 const LONG = 60_000;
 
@@ -50,4 +50,19 @@ test("the chain follows the shared holder that is itself waiting", () => {
     lock("b", [holder("alice", "3")], [waiter("reader-2", "2")]),
   );
   assert.deepEqual(found, [["reader-2 has a", "alice has b"], false]);
+});
+
+test("an oversized wait is part of no chain or cycle", () => {
+  const found = chain(
+    lock("a", [holder("bob", "1")], [waiter("alice", "2")]),
+    lock("b", [holder("alice", "2")], [{ ...waiter("bob", "1"), oversized: true }]),
+  );
+  assert.deepEqual(found, [["bob has a"], false]);
+});
+
+test("holders block only the waiters that are not oversized", () => {
+  const [large, small] = [{ ...waiter("large", "1"), oversized: true }, waiter("small", "2")];
+  assert.equal(countBlocked(lock("a", [], [large, small])), 1);
+  assert.equal(countBlocked({ ...lock("a", [], [large, small]), waiter_count: 10 }), 9);
+  assert.equal(countBlocked({ ...lock("a", [], [large]), waiter_count: 10 }), 0);
 });

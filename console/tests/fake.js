@@ -160,6 +160,7 @@ function lockJson(lock) {
     actor: hold.actor || null,
     metadata: hold.metadata,
     left_ms: Math.max(0, hold.until - now),
+    ...hold.fields,
   });
   const lease = (hold) => ({ ttl_ms: hold.ttl, renewed: !!hold.renewalIntervalMs, lock_delay_ms: hold.delay });
   return {
@@ -173,6 +174,7 @@ function lockJson(lock) {
       .slice(0, 1_000)
       .map((hold, at) => ({ ...common(hold), position: at + 1, waited_ms: now - hold.since, converts: null })),
     waiter_count: lock.waiters.length,
+    semaphore: lock.semaphore,
     delay_left_ms: Math.max(0, lock.delayedUntil - now),
     last_lost: lock.lost && { token: lock.lost.token, reason: lock.lost.reason, note: lock.lost.note, ago_ms: now - lock.lost.at },
     revision,
@@ -195,7 +197,8 @@ const HANDLERS = {
     let found = [...locks.values()].filter(
       (lock) => isListed(lock) && lock.name.startsWith(prefix) && (lock.holders.length || lock.waiters.length),
     );
-    if (longest_wait_first) found = found.filter((lock) => lock.waiters.length).sort((a, b) => a.waiters[0].since - b.waiters[0].since);
+    const oldest = (lock) => Math.min(...lock.waiters.map((hold) => hold.since));
+    if (longest_wait_first) found = found.filter((lock) => lock.waiters.length).sort((a, b) => oldest(a) - oldest(b));
     else found.sort((a, b) => (a.name < b.name ? -1 : 1));
     const [shown, next_page_token] = paginate(found, paging);
     return { locks: shown.map(lockJson), next_page_token };
@@ -203,9 +206,9 @@ const HANDLERS = {
   lock: ({ namespace = "default", name }) => lockJson(lockOf(namespace, name)),
   history({ namespace = "default", name, limit = 100 }) {
     const [lock, now] = [lockOf(namespace, name), Date.now()];
-    const entry = ({ tokens, owner, mode, opened, since, ended = null, reason = null, note = null, exit_status }) => {
+    const entry = ({ tokens, owner, mode, opened, since, ended = null, reason = null, note = null, exit_status, fields }) => {
       const times = { waited_ms: since - opened, acquired_unix_ms: since, held_ms: (ended ?? now) - since, ended_unix_ms: ended };
-      return { token: tokens.get(lock), owner, mode, ...times, reason, note, exit_status };
+      return { token: tokens.get(lock), owner, mode, ...times, reason, note, exit_status, ...fields };
     };
     const entries = [...holds.values()].filter((hold) => hold.tokens.has(lock)).map(entry);
     return {
@@ -325,6 +328,13 @@ const HANDLERS = {
     if (held) end(held, "forced", reason);
     return { released: !!held, reason: held ? null : "released" };
   },
+  cancel({ namespace = "default", name, owner }, readable) {
+    const found = lockOf(namespace, name).waiters.filter((hold) => hold.owner === owner);
+    // Only "night" is an admin.
+    const allowed = found.filter((hold) => !readable || !hold.isForeign);
+    for (const hold of allowed) end(hold, "cancelled");
+    return { cancelled: allowed.length, denied: found.length - allowed.length };
+  },
   "session/close"({ session }) {
     const open = [...holds.values()].find((hold) => hold.session === session && hold.state !== "ended");
     const grants_ended = open?.state === "held" ? open.locks.length : 0;
@@ -347,10 +357,11 @@ function streamEvents({ namespace = "default", name, prefix = "" }, response) {
 /** Returns the prefix of the namespaces that the client may read. */
 function authorize(call, bearer, { namespace = "", all_namespaces }) {
   const isClusterWide = all_namespaces || (!namespace && ["cluster", "top", "tracked", "trends"].includes(call));
-  const isAdminCall = call === "force-release" || call === "session/close";
+  const needsCredential = ["force-release", "session/close", "cancel"].includes(call);
   const prefix = TOKENS[bearer?.replace("Bearer ", "")];
   if (bearer && prefix === undefined) throw new ApiError(401, "TOKEN_UNKNOWN", "the cluster does not know this token");
-  if (isAdminCall && !bearer) throw new ApiError(401, "TOKEN_NEEDED", "this needs the token of an admin, or the password of the console");
+  if (needsCredential && !bearer)
+    throw new ApiError(401, "TOKEN_NEEDED", "this needs the token of an admin, or the password of the console");
   if (state.required && !bearer)
     throw new ApiError(401, "TOKEN_NEEDED", "this cluster takes calls with a token only: ask its operator for one");
   if (bearer && !isClusterWide && !namespace.startsWith(prefix))
@@ -422,8 +433,30 @@ function night() {
   for (let at = 0; at < 140; at++) addHold(`worker-${at % 12}`, [`jobs/${String(at).padStart(4, "0")}`], at * 17_000);
 }
 
+/** A shrunk pool, a paused one, and a queue with priorities. The fake does not implement their rules: `fields` are only reported. */
+function pools() {
+  const add = (owner, name, minutes, fields, mode) => {
+    addHold(owner, [{ name, mode }], minutes * MINUTE_MS, { namespace: "billing" });
+    return Object.assign(holds.get(`${lastHoldId}`), { fields });
+  };
+  const permits = (permits, fields) => ({ mode: "permits", permits, limit: 9, ...fields });
+  add("train-1", "gpus", 50, permits(2, { slots: [0, 1] }), "shared");
+  add("train-2", "gpus", 40, permits(2, { slots: [2, 4] }), "shared");
+  add("large", "gpus", 30, permits(4, { oversized: true }));
+  add("small", "gpus", 20, permits(1));
+  lockOf("billing", "gpus").semaphore = { limit: 4, excluded: [2], used_permits: 4, draining_slots: [2, 4] };
+  add("import-1", "imports", 9, permits(1, { slot: 0, slots: [0] }));
+  add("import-2", "imports", 8, permits(1, { oversized: true }));
+  lockOf("billing", "imports").semaphore = { limit: 0, excluded: [], used_permits: 1, draining_slots: [0] };
+  add("release", "deploy", 15);
+  add("hotfix", "deploy", 1, { priority: 10 });
+  add("ci", "deploy", 12);
+  add("ci", "deploy", 11, { priority: -1 }).isForeign = true;
+}
+
 const SCENARIOS = {
   night,
+  pools,
   hostile() {
     const names = [
       "<img src=x onerror=\"document.title='caught'\">",

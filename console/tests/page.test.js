@@ -104,6 +104,48 @@ describe("the page", { skip: program ? false : "Chromium is not installed" }, ()
     await page.until(".history li .bad", "session closed");
   });
 
+  test("a pool shows its capacity and what is draining, never the limit of a request", async (context) => {
+    const page = await openScenario(context, "pools", "#view=waits&namespace=billing&lock=gpus");
+    await page.until(".locks tbody", "sharing 4 of 3 permits", "limit 4, slot 2 excluded, slots 2, 4 draining", "paused, slot 0 draining");
+    await page.until(".panel .pool", "limit 4, slot 2 excluded", "4 of 3 permits in use, slots 2, 4 draining");
+    await page.until(".holder + .holder", "train-2 has held 2 of 3 permits", "slots 2, 4 draining");
+    await page.until(".history", "train-2 2 permits");
+    assert.doesNotMatch(await page.text("main"), /of 9/);
+    await page.until(".waiter", "large", "Oversized");
+    assert.equal(await page.text(".chain li"), "small is blocked by");
+    await page.press("t");
+    await page.until("dialog[open]", "train-1 loses 2 of 3 permits", "small is next");
+  });
+
+  test("the holders of a paused pool block no waiter", async (context) => {
+    const page = await openScenario(context, "pools", "#view=waits&namespace=billing");
+    assert.doesNotMatch(await page.until(".roots .chain", "release", "3 waiters", "train-1", "1 waiter"), /import/);
+    await page.evaluate(`location.hash += "&lock=imports"`);
+    await page.until(".panel .pool", "paused", "1 permit in use", "No permits are granted");
+    assert.equal(await page.count(".chain"), 0);
+    await page.press("t");
+    assert.doesNotMatch(await page.until("dialog[open]", "No permit becomes available, because the pool is paused"), /free|is next/);
+  });
+
+  test("the longest wait is not that of the first waiter", async (context) => {
+    const page = await openScenario(context, "pools", "#view=waits&namespace=billing&find=deploy&lock=deploy");
+    await page.until(".locks tbody .wait", "12 min");
+    await page.until(".panel", "Queue (3)", "hotfix", "priority 10", "ci", "priority -1");
+  });
+
+  test("a partly denied cancellation prompts for another token", async (context) => {
+    const page = await openScenario(context, "pools", "#namespace=billing&lock=deploy");
+    await page.click(".waiter:nth-child(2) [data-cancel]");
+    await page.until("dialog[open]", "waits of ci for deploy in namespace billing", "2 of 3 waiters", "--namespace billing --owner ci deploy");
+    await page.fill("dialog[open] [name=secret]", "billing");
+    await page.press("Enter");
+    await page.until("dialog[open]", "1 of 2 waiters", "Cancelled 1 wait. 1 waiter of another principal is still queued");
+    await page.fill("dialog[open] [name=secret]", "night");
+    await page.press("Enter");
+    await page.until(".outcome:focus", "Cancelled 2 waits of ci.");
+    await page.until(".panel", "release has held", "Queue (1)", "hotfix");
+  });
+
   test("a sick node is marked, and shows its problem", async (context) => {
     const page = await openScenario(context, "sick", "#view=cluster");
     const text = await page.until(".nodes .sick", "Node 2", "sick", "does not complete writes", "check its volume");

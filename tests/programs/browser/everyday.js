@@ -6,6 +6,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const scenario = require("./scenario.js");
 
 const { confirmForceRelease, eventually, json, leasehold, nodes, open, openForceRelease, screenshot } = scenario;
+const { confirmCancelWait, enqueue, openCancelWait } = scenario;
 
 const PHONE = { width: 360, height: 740, deviceScaleFactor: 1, mobile: true };
 
@@ -50,6 +51,60 @@ scenario.run({
     await page.until("dialog[open]", "Close the session of bob");
     await page.click("dialog[open] .act");
     await page.until(".outcome:focus", "Closed the session of bob");
+  },
+
+  async cancel_wait() {
+    await leasehold("acquire deploy --ttl 1h --owner release");
+    const outdated = [];
+    for (const _ of [1, 2]) outdated.push(await enqueue("deploy", "lock deploy --owner ci -- true"));
+    await enqueue("deploy", "lock deploy --priority 10 --owner hotfix -- true");
+    const page = await open("lock=deploy");
+    await page.until(".panel", "Queue (3)", "hotfix", "priority 10", "ci", "ci");
+    await page.press("c");
+    await page.until("dialog[open]", "Cancel the wait of hotfix for deploy in namespace default?", "1 of 3 waiters");
+    await page.press("Escape");
+    await eventually("a closed dialog", async () => !(await page.count("dialog form:not([method])")));
+
+    await page.call("Emulation.setDeviceMetricsOverride", PHONE);
+    assert.ok(await page.evaluate(`document.documentElement.scrollWidth <= ${PHONE.width}`));
+    await screenshot(page, "queue-on-phone");
+    assert.match(await openCancelWait(page, "ci"), /2 of 3 waiters/);
+    await confirmCancelWait(page, "wrong");
+    await page.until("dialog[open] [role=alert]", "Enter an access token");
+    await screenshot(page, "cancel-on-phone");
+    await confirmCancelWait(page);
+    await page.until(".outcome:focus", "Cancelled 2 waits of ci.");
+    await page.until(".panel", "release has held", "Queue (1)", "hotfix");
+    for (const child of outdated) await eventually("a failed command", () => child.exitCode && /for \W?deploy\W? was cancelled/.test(child.errors));
+
+    // The waiter is granted the lock while the dialog is open.
+    await enqueue("deploy", "lock deploy --priority 20 --owner late -- cat");
+    await openCancelWait(page, "late");
+    await leasehold(`release deploy ${(await json("get deploy")).holders[0].token}`);
+    await page.until("dialog[open]", "late is no longer queued");
+    await confirmCancelWait(page);
+    await page.until(".outcome:focus", "Nothing was cancelled", "A client with this owner holds the lock");
+    assert.equal((await json("get deploy")).holders[0].owner, "late");
+  },
+
+  async cancel_as_principal() {
+    const grant = async (name, role) => (await leasehold(`access grant ${name} --role ${role} --namespace *`)).trim();
+    const [ours, theirs] = [await grant("ours", "use"), await grant("theirs", "use")];
+    await leasehold("acquire deploy --ttl 1h --owner release");
+    for (const token of [ours, theirs]) await enqueue("deploy", "lock deploy --owner ci -- true", token);
+    const page = await open("lock=deploy");
+    await page.fill(".gate input", ours);
+    await page.press("Enter");
+    await page.until(".account", "Signed in as ours");
+
+    await openCancelWait(page, "ci");
+    assert.equal(await page.count("dialog[open] input"), 0);
+    await page.click("dialog[open] .act");
+    await page.until("dialog[open]", "1 of 1 waiter", "Cancelled 1 wait. 1 waiter of another principal is still queued");
+    await screenshot(page, "cancel-denied");
+    await confirmCancelWait(page, await grant("boss", "admin"));
+    await page.until(".outcome:focus", "Cancelled 2 waits of ci.");
+    assert.deepEqual(await page.evaluate("Object.values(sessionStorage)"), [ours]);
   },
 
   async search() {

@@ -5,6 +5,7 @@ const assert = require("node:assert/strict");
 const scenario = require("./scenario.js");
 
 const { confirmForceRelease, eventually, findLeader, json, leasehold, nodes, open, openForceRelease, screenshot, start } = scenario;
+const { enqueue, openCancelWait } = scenario;
 
 /** Makes the page's responses from /v1/lock late, and waits until the page has received one and has sent the request after it. */
 function awaitLateLockResponse(page, delayMs) {
@@ -102,6 +103,36 @@ scenario.run({
     await screenshot(page, "3-permit-goes-to-waiter");
   },
 
+  async shrinking_pool() {
+    const acquire = (owner, permits) => `acquire gpus --permits ${permits} --limit 9 --ttl 1h --owner ${owner}`;
+    await leasehold("semaphore set gpus --limit 4");
+    const page = await open("view=locks&lock=gpus");
+    await page.until(".panel", "limit 4", "0 of 4 permits in use", "Not held");
+    for (const [owner, permits] of Object.entries({ alice: 2, bob: 1, carol: 1 })) await leasehold(acquire(owner, permits));
+    await leasehold("semaphore set gpus --limit 3 --exclude 2");
+    await enqueue("gpus", acquire("large", 3));
+    await enqueue("gpus", acquire("small", 1));
+    await page.until(".locks tbody", "sharing 4 of 2 permits", "limit 3, slot 2 excluded, slots 2, 3 draining");
+    await page.until(".holder", "alice has held 2 of 2 permits", "slots", "0, 1");
+    await page.until(".panel", "bob has held 1 of 2", "slot 2 draining", "small is blocked by", "Queue (2)", "large", "Oversized", "small");
+    await page.until(".history", "carol 1 permit");
+    assert.doesNotMatch(await page.text("main"), /of 9/);
+    await screenshot(page, "8-shrinking-pool");
+
+    assert.match(await openForceRelease(page, "carol"), /No permit becomes available, because the pool has shrunk.*small is next/s);
+    await confirmForceRelease(page);
+    await page.until(".panel", "Released from carol", "3 of 2 permits in use, slot 2 draining", "Queue (2)");
+
+    await leasehold("semaphore set gpus --limit 0");
+    await page.until(".locks tbody", "paused, slots 0–2 draining");
+    await page.until(".panel .pool", "paused", "3 permits in use");
+    assert.equal(await page.count(".chain"), 0);
+    await screenshot(page, "8-paused-pool");
+
+    await leasehold("semaphore set gpus --limit 8");
+    await page.until(".panel", "7 of 8 permits in use", "large has held 3 of 8 permits", "3–5", "Queue (empty)");
+  },
+
   async what_remains() {
     for (const owner of ["alice", "bob"]) await leasehold(`acquire catalog --shared --ttl 1h --owner ${owner}`);
     await leasehold("acquire delayed --lock-delay 1m --ttl 1h --owner alice");
@@ -149,5 +180,9 @@ scenario.run({
     await page.until("dialog[open]", "no console password", "console-password-file", "leasehold force-release");
     assert.equal(await page.count("dialog[open] input, dialog[open] .act"), 0);
     await screenshot(page, "7-no-password");
+    await page.press("Escape");
+    // A token with the role `use` could cancel a wait, so this dialog keeps its field.
+    await enqueue("job", "lock job --owner bob -- true");
+    assert.match(await openCancelWait(page, "bob"), /no console password.*Access token.*leasehold cancel --owner bob job/s);
   },
 });

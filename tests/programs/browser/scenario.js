@@ -5,12 +5,12 @@
 // password. The browser is that of browser.js. If LEASEHOLD_SCREENSHOTS names a directory, each step leaves a picture there.
 
 const { execFile, spawn } = require("node:child_process");
-const { writeFileSync } = require("node:fs");
-const { join } = require("node:path");
+const { mkdtempSync, writeFileSync } = require("node:fs");
+const { dirname, join } = require("node:path");
 const { promisify } = require("node:util");
 const { Browser, eventually } = require("./browser.js");
 
-const { LEASEHOLD_BIN, LEASEHOLD_CONSOLE_PASSWORD, LEASEHOLD_NODES, LEASEHOLD_SCREENSHOTS } = process.env;
+const { LEASEHOLD_BIN, LEASEHOLD_CONSOLE_PASSWORD, LEASEHOLD_NODES, LEASEHOLD_PROFILE, LEASEHOLD_SCREENSHOTS } = process.env;
 const nodes = JSON.parse(LEASEHOLD_NODES);
 const env = { ...process.env, LEASEHOLD_ENDPOINTS: nodes.map(({ address }) => address).join(",") };
 const children = [];
@@ -23,10 +23,33 @@ async function leasehold(command) {
 
 const json = async (command) => JSON.parse(await leasehold(`${command} -o json`));
 
-/** Starts a command in the background, in a process group that is killed when the scenario ends. */
-function start(command) {
-  const child = spawn(LEASEHOLD_BIN, command.split(" "), { env, detached: true, stdio: ["pipe", "ignore", "ignore"] });
+/** Starts a command in the background, in a process group that is killed when the scenario ends. Its `errors` collect its stderr. */
+function start(command, environment = env) {
+  const child = spawn(LEASEHOLD_BIN, command.split(" "), { env: environment, detached: true, stdio: ["pipe", "ignore", "pipe"] });
+  child.errors = "";
+  child.stderr.setEncoding("utf8").on("data", (text) => (child.errors += text));
   children.push(child);
+  return child;
+}
+
+/** Returns an environment in which commands use an access token instead of the cluster's secret. */
+async function tokenEnvironment(token) {
+  const directory = mkdtempSync(join(dirname(LEASEHOLD_PROFILE), "client-"));
+  const [caFile, tokenFile] = [join(directory, "ca.pem"), join(directory, "token")];
+  writeFileSync(caFile, await leasehold(`secret ca ${env.LEASEHOLD_SECRET_FILE}`));
+  writeFileSync(tokenFile, token, { mode: 0o600 });
+  return { ...env, LEASEHOLD_SECRET_FILE: undefined, LEASEHOLD_TLS_CA: caFile, LEASEHOLD_TOKEN_FILE: tokenFile };
+}
+
+/** Starts a command that has to wait for the lock `name`, and returns it once it is queued. */
+async function enqueue(name, command, token) {
+  const count = async () => (await json(`get ${name}`)).waiter_count;
+  const before = await count();
+  const child = start(command, token ? await tokenEnvironment(token) : env);
+  await eventually(`a new waiter for ${name}`, async () => {
+    if (child.exitCode !== null) throw new Error(`${command} exited with status ${child.exitCode}: ${child.errors}`);
+    return (await count()) > before;
+  });
   return child;
 }
 
@@ -57,6 +80,19 @@ async function confirmForceRelease(page, { reason = "its machine burnt down", cr
   await page.press("Enter");
 }
 
+/** Opens the dialog that cancels the waits of this owner, and returns the dialog's text. */
+async function openCancelWait(page, owner) {
+  await page.until(".panel", "Queue (", owner, "Cancel wait…");
+  await page.evaluate(`[...document.querySelectorAll(".waiter")].find((row) => row.querySelector("bdi").innerText === "${owner}")
+    .querySelector("[data-cancel]").click()`);
+  return page.until("dialog[open]", `of ${owner} for`);
+}
+
+async function confirmCancelWait(page, credential = LEASEHOLD_CONSOLE_PASSWORD) {
+  await page.fill("dialog[open] [name=secret]", credential);
+  await page.press("Enter");
+}
+
 async function run(scenarios) {
   browser = new Browser();
   try {
@@ -70,4 +106,19 @@ async function run(scenarios) {
   }
 }
 
-module.exports = { confirmForceRelease, eventually, findLeader, json, leasehold, nodes, open, openForceRelease, run, screenshot, start };
+module.exports = {
+  confirmCancelWait,
+  confirmForceRelease,
+  enqueue,
+  eventually,
+  findLeader,
+  json,
+  leasehold,
+  nodes,
+  open,
+  openCancelWait,
+  openForceRelease,
+  run,
+  screenshot,
+  start,
+};

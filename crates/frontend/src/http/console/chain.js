@@ -2,6 +2,10 @@
 const CYCLE_AGE_MS_MIN = 10_000;
 const SAME_OWNER_MAX = 20;
 export const lockId = ({ namespace, name }) => `${namespace}\n${name}`;
+export function countBlocked({ waiters, waiter_count }) {
+ const oversized = waiters.filter((waiter) => waiter.oversized).length;
+ return oversized === waiters.length ? 0 : waiter_count - oversized;
+}
 function actorKey(lease, actor) {
  return lease ? `${lease}\n${actor ?? ""}` : "";
 }
@@ -20,7 +24,9 @@ export class WaitGraph {
   }
  }
  add(entry) {
-  const { lease, actor, owner } = entry.waiter;
+  const { lease, actor, owner, oversized } = entry.waiter;
+  if (oversized)
+   return;
   const key = actorKey(lease, actor);
   if (key && !this.byActor.has(key))
    this.byActor.set(key, entry);

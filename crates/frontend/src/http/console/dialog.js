@@ -4,6 +4,7 @@ import { ClusterContext } from "./card.js";
 import { useContext, useLayoutEffect, useRef, useState } from "./hooks.js";
 import { Fragment, h } from "./preact.js";
 const ADMIN_REQUIRED_MESSAGE = "Enter an admin token or, if the cluster does not require tokens, this node's console-password.";
+const TOKEN_REQUIRED_MESSAGE = "Enter an access token or, if the cluster does not require tokens, this node's console-password.";
 const REASON_BYTES_MAX = 512;
 const lacksCredentials = (status) => !status.has_admin_token && (status.requires_tokens || !status.has_password);
 function MissingCredentialsNotice({ requiresTokens }) {
@@ -19,9 +20,10 @@ function MissingCredentialsNotice({ requiresTokens }) {
   " ",
   "Until then, use the command line."));
 }
-export function Dialog({ title, children, command, label, isSignIn, reasonRecipient, run, onDone, onClose }) {
+export function Dialog(props) {
+ const { title, children, command, label, dismissLabel = "Cancel", isSignIn, acceptsUseRole, reasonRecipient, run, onDone, onClose } = props;
  const status = useContext(ClusterContext)?.console;
- const isImpossible = !!status && lacksCredentials(status);
+ const isImpossible = !!status && lacksCredentials(status) && !acceptsUseRole;
  const dialog = useRef(null);
  const [reason, setReason] = useState("");
  const [secret, setSecret] = useState("");
@@ -56,17 +58,21 @@ export function Dialog({ title, children, command, label, isSignIn, reasonRecipi
     setNeedsSecret(true);
    if (!isApiError)
     setError("No response: the request may have taken effect. Retrying is safe.");
+   else if (error.reason === "TOKEN_NEEDED")
+    setError(acceptsUseRole ? TOKEN_REQUIRED_MESSAGE : ADMIN_REQUIRED_MESSAGE);
    else
-    setError(error.reason === "TOKEN_NEEDED" ? ADMIN_REQUIRED_MESSAGE : error.message);
+    setError(error.message);
   }
   setBusy(false);
  };
+ const tokenLabel = acceptsUseRole ? "Access token" : "Admin token";
  const isUnencrypted = location.protocol === "http:" && !/^(localhost|127\..*|\[::1\])$/.test(location.hostname);
  return (h("dialog", { ref: dialog, closedby: isBusy ? "none" : undefined, onCancel: (e) => isBusy && e.preventDefault(), onClose: onClose, "aria-labelledby": "asked" },
   h("form", { onSubmit: submit },
    h("h2", { id: "asked" }, title),
    children,
    isImpossible && h(MissingCredentialsNotice, { requiresTokens: status.requires_tokens }),
+   acceptsUseRole && status && lacksCredentials(status) && !status.requires_tokens && (h("p", { class: "setup" }, "This node has no console password. Enter an access token, or use the command line.")),
    !isImpossible && reasonRecipient && (h("label", null,
     h("span", null,
      "Reason (logged, and shown to ",
@@ -74,12 +80,12 @@ export function Dialog({ title, children, command, label, isSignIn, reasonRecipi
      ")"),
     h("input", { name: "reason", required: true, autofocus: true, pattern: ".*\\S.*", autocomplete: "off", value: reason, onInput: (e) => editReason(e.currentTarget) }))),
    !isImpossible && needsSecret && (h("label", null,
-    h("span", null, isSignIn ? "Admin token" : "Admin token or console password (used for this action only)"),
+    h("span", null, isSignIn ? tokenLabel : `${tokenLabel} or console password (used for this action only)`),
     h("input", { name: "secret", type: "password", required: true, autocomplete: "off", value: secret, onInput: (e) => setSecret(e.currentTarget.value) }))),
    !isImpossible && needsSecret && isUnencrypted && (h("p", { class: "warn" }, "This connection is not encrypted: anyone on the network path can read what you enter.")),
    command?.(reason.trim()),
    h("p", { class: "bad", role: "alert" }, error),
    h("footer", null,
-    h("button", { type: "button", disabled: isBusy, onClick: () => dialog.current.close() }, "Cancel"),
+    h("button", { type: "button", disabled: isBusy, onClick: () => dialog.current.close() }, dismissLabel),
     !isImpossible && (h("button", { class: "act", "aria-disabled": isBusy }, label))))));
 }

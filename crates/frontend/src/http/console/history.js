@@ -73,7 +73,8 @@ function Timeline({ history }) {
    h("small", null, formatTimestamp(end, history.now_unix_ms))),
   h("ol", null, history.entries.map((entry) => (h(Entry, { entry: entry, history: history, start: start, end: end }))))));
 }
-export function LockHistory({ namespace, name }) {
+const withoutLimits = (history) => ({ ...history, entries: history.entries.map((entry) => ({ ...entry, limit: 0 })) });
+export function LockHistory({ namespace, name, hasStoredLimit }) {
  const [limit, setLimit] = useState(LIMIT);
  const { data, fetchedAt, error } = usePoll("history", { namespace, name, limit }, POLL_MS);
  return (h("section", { class: "history" },
@@ -86,7 +87,7 @@ export function LockHistory({ namespace, name }) {
   !!data?.failed_tries && (h("p", { class: "warn", title: "Counted by each reachable node since it started" },
    pluralize(data.failed_tries, "failed try-lock"),
    data.last_failed_try_unix_ms && `, most recently at ${formatTimestamp(data.last_failed_try_unix_ms, data.now_unix_ms)}`)),
-  data && data.entries.length > 0 && h(Timeline, { history: data }),
+  data && data.entries.length > 0 && h(Timeline, { history: hasStoredLimit ? withoutLimits(data) : data }),
   data?.truncated && limit < LIMIT_MAX && (h("button", { type: "button", onClick: () => setLimit(LIMIT_MAX) }, "Show older entries")),
   data && (h("p", { class: "dim" },
    data.truncated ? `Showing the newest ${data.entries.length} entries. ` : !data.entries.length && "No recent holders. ",

@@ -1,10 +1,11 @@
 // @generated from console/src by console/build.js. Do not edit.
 import { h } from "./preact.js";
 import { Details, Duration, Text } from "./text.js";
-import { formatDuration } from "./words.js";
-export function describeGrant({ mode, permits, limit }) {
+import { formatDuration, formatPermits, formatRanges, formatSlots, slotsOf } from "./words.js";
+export function describeGrant(holder, semaphore) {
+ const { mode } = holder;
  if (mode === "permits")
-  return `${permits} of ${limit} permits`;
+  return formatPermits(holder, semaphore);
  return mode === "exclusive" ? "this lock" : `this lock in ${mode} mode`;
 }
 function LastRenewal({ holder: { ttl_ms = 0, left_ms, renewed }, fetchedAt, isStale }) {
@@ -33,18 +34,24 @@ function LastRenewal({ holder: { ttl_ms = 0, left_ms, renewed }, fetchedAt, isSt
   ", expires in ",
   left));
 }
-export function HolderCard({ holder, fetchedAt, isStale, onForceRelease }) {
+export function HolderCard({ holder, semaphore, fetchedAt, isStale, onForceRelease }) {
  const { principal, token, lease, actor, metadata, value, value_hex } = holder;
- const details = { principal, slot: holder.slot?.toString(), token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
+ const slots = slotsOf(holder);
+ const draining = slots.filter((slot) => semaphore?.draining_slots.includes(slot));
+ const slotDetails = { [slots.length === 1 ? "slot" : "slots"]: formatRanges(slots) };
+ const details = { principal, ...slotDetails, token, lease, actor, metadata, value: value_hex ? `0x${value_hex}` : value };
  return (h("li", { class: "holder" },
   h("p", null,
    h("strong", null,
     h(Text, { of: holder.owner })),
    " ",
    "has held ",
-   describeGrant(holder),
+   describeGrant(holder, semaphore),
    " for ",
-   h(Duration, { ms: holder.held_ms, at: fetchedAt })),
+   h(Duration, { ms: holder.held_ms, at: fetchedAt }),
+   draining.length > 0 && h("small", { class: "line warn" },
+    formatSlots(draining),
+    " draining")),
   h(LastRenewal, { holder: holder, fetchedAt: fetchedAt, isStale: isStale }),
   h(Details, { of: details }),
   h("button", { type: "button", class: "act", "data-take": true, onClick: onForceRelease }, "Force release\u2026")));

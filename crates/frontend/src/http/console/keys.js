@@ -18,6 +18,7 @@ const SHORTCUTS = [
  ["Enter", "Open"],
  ["Esc", "Close"],
  ["t", "Force-release the lock you are viewing"],
+ ["c", "Cancel the first wait in its queue"],
  [`1 to ${VIEWS.length}`, "Switch tabs"],
  ["?", "Show this help"],
 ];
@@ -54,6 +55,7 @@ export function KeyboardShortcuts() {
     k: () => moveFocus(-1),
     ArrowUp: () => moveFocus(-1),
     t: () => document.querySelector("[data-take]")?.click(),
+    c: () => document.querySelector("[data-cancel]")?.click(),
     "?": () => setShown(true),
    }[event.key];
    const view = VIEWS[Number(event.key) - 1];

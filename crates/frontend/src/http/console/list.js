@@ -7,26 +7,35 @@ import { href, isAllNamespaces, namespaceFilter, namespacesOf, navigate, pageTok
 import { InNamespace, OtherNamespaces } from "./scope.js";
 import { useStableRows } from "./steady.js";
 import { StaleNotice, Command, Placeholder, Duration, Text } from "./text.js";
-import { shellOperands } from "./words.js";
+import { capacityOf, formatDraining, formatPermits, formatSlots, formatStoredLimit, shellOperands, slotsOf } from "./words.js";
 export const PAGE_SIZE = 100;
 const POLL_MS = 3_000;
-export function formatMode({ mode, permits, limit, slot }) {
- if (slot !== undefined)
-  return ` ${permits} of ${limit} permits, slot ${slot}`;
- return mode === "exclusive" ? "" : mode === "permits" ? ` ${permits} of ${limit} permits` : ` ${mode}`;
+export function formatMode(request, semaphore) {
+ if (request.mode !== "permits")
+  return request.mode === "exclusive" ? "" : ` ${request.mode}`;
+ const slots = slotsOf(request);
+ return ` ${formatPermits(request, semaphore)}${slots.length ? `, ${formatSlots(slots)}` : ""}`;
+}
+function StoredLimit({ semaphore }) {
+ const draining = formatDraining(semaphore);
+ return (h("small", { class: "line pool" },
+  h("span", { class: capacityOf(semaphore) ? "" : "warn" }, formatStoredLimit(semaphore)),
+  draining && [", ", h("span", { class: "warn" }, draining)]));
 }
 export const longestWait = (lock) => Math.max(0, ...lock.waiters.map((waiter) => waiter.waited_ms));
 function HeldBy({ lock, fetchedAt }) {
  const first = lock.holders[0];
  if (first) {
   const others = lock.holder_count - 1;
+  const { semaphore } = lock;
+  const shared = semaphore ? formatPermits({ ...first, permits: semaphore.used_permits }, semaphore) : `${first.limit} permits`;
   return (h(Fragment, null,
    h(Text, { of: first.owner }),
    others > 0 && h("small", null,
     " and ",
     others,
     " more"),
-   h("small", { class: "line" }, others > 0 && first.limit ? `sharing ${first.limit} permits` : formatMode(first))));
+   h("small", { class: "line" }, others > 0 && first.mode === "permits" ? `sharing ${shared}` : formatMode(first, semaphore))));
  }
  const reservedMs = lock.reservations?.[0]?.left_ms ?? 0;
  const leftMs = Math.max(lock.delay_left_ms, reservedMs);
@@ -58,6 +67,7 @@ function LockRow({ lock, fetchedAt, isRemoved, isFirst, root }) {
     h(LockName, { lock: lock }))),
   h("td", { class: "by" },
    h(HeldBy, { lock: lock, fetchedAt: fetchedAt }),
+   lock.semaphore && h(StoredLimit, { semaphore: lock.semaphore }),
    root && (h("small", { class: "line root" },
     "blocked by ",
     h(Text, { of: root.owner })))),

@@ -1,5 +1,5 @@
 // @generated from console/src by console/build.js. Do not edit.
-import { lockId, WaitGraph } from "./chain.js";
+import { countBlocked, lockId, WaitGraph } from "./chain.js";
 import { Events } from "./events.js";
 import { useMemo } from "./hooks.js";
 import { LockName } from "./list.js";
@@ -19,8 +19,8 @@ function HeldLock({ link: { lock, holder }, isOpen }) {
 }
 export function BlockingChain({ start, contended }) {
  const { links, isCycle, isComplete } = useChain(start, contended);
- const [first] = start.lock.waiters;
- const count = start.lock.waiter_count;
+ const first = start.lock.waiters.find((waiter) => !waiter.oversized);
+ const count = countBlocked(start.lock);
  return (h(Fragment, null,
   h("h3", null, "Blocking chain"),
   h("ol", { class: "chain" },
@@ -52,16 +52,18 @@ export function TopBlockers({ contended }) {
   const found = new Map();
   for (const lock of pages[0].locks) {
    const link = waits.chain({ lock, fetchedAt: contended.fetchedAt }).links.at(-1);
-   if (!link.holder)
+   const blocked = countBlocked(lock);
+   if (!link.holder || !blocked)
     continue;
    const root = found.get(link.holder.token) ?? { link, waiting: 0 };
-   root.waiting += lock.waiter_count;
+   root.waiting += blocked;
    found.set(link.holder.token, root);
   }
   return [...found.values()].sort((one, other) => other.waiting - one.waiting).slice(0, ROOTS_MAX);
  }, [contended.data]);
  const { rows, interactionHandlers } = useStableRows(roots, ({ link }) => link.holder.token, contended.queryKey);
- const emptyTitle = isAllNamespaces(current) ? "Nothing is blocked" : "Nothing is blocked in this namespace";
+ const subject = contended.data?.locks.length ? "No holder blocks a waiter" : "Nothing is blocked";
+ const emptyTitle = isAllNamespaces(current) ? subject : `${subject} in this namespace`;
  return (h("aside", { class: "panel roots", "aria-labelledby": "roots" },
   h("h2", { id: "roots" }, rows.length || !contended.data ? "Top blockers" : emptyTitle),
   h("ol", { class: "chain", ...interactionHandlers }, rows.map(({ item: { link, waiting }, isRemoved }) => (h("li", { key: link.holder.token, class: isRemoved ? "at-root gone" : "at-root" },

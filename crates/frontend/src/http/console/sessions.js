@@ -28,7 +28,7 @@ function SessionRow({ session, fetchedAt, isRemoved, onClose, }) {
   h("td", { class: "holds" },
    shown.map((grant) => (h("a", { key: grant.token, href: href({ lock: grant.name }) },
     h(Text, { of: grant.name }),
-    h("small", null, formatMode(grant))))),
+    h("small", null, formatMode({ ...grant, limit: 0 }))))),
    more > 0 && (isExpanded ? h("small", null,
     "and ",
     more,

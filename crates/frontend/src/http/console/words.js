@@ -35,6 +35,34 @@ export function shellQuote(text) {
  return `$'${Array.from(text, (char) => (/[\w ]/.test(char) ? char : code(char))).join("")}'`;
 }
 export const pluralize = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+export const capacityOf = ({ limit, excluded }) => limit - excluded.length;
+export function formatPermits({ permits = 0, limit }, semaphore) {
+ const total = semaphore ? capacityOf(semaphore) : limit;
+ return total ? `${permits} of ${pluralize(total, "permit")}` : pluralize(permits, "permit");
+}
+export const slotsOf = ({ slot, slots }) => slots ?? (slot === undefined ? [] : [slot]);
+export function formatRanges(numbers) {
+ const runs = [];
+ for (const number of numbers) {
+  if (runs.at(-1)?.at(-1) === number - 1)
+   runs.at(-1).push(number);
+  else
+   runs.push([number]);
+ }
+ return runs.map((run) => (run.length > 2 ? `${run[0]}–${run.at(-1)}` : run.join(", "))).join(", ");
+}
+export const formatSlots = (slots) => `${slots.length === 1 ? "slot" : "slots"} ${formatRanges(slots)}`;
+export function formatStoredLimit({ limit, excluded }) {
+ if (!limit)
+  return "paused";
+ return excluded.length ? `limit ${limit}, ${formatSlots(excluded)} excluded` : `limit ${limit}`;
+}
+export function formatDraining(semaphore) {
+ if (semaphore.draining_slots.length)
+  return `${formatSlots(semaphore.draining_slots)} draining`;
+ const excess = semaphore.used_permits - capacityOf(semaphore);
+ return excess > 0 ? `${pluralize(excess, "permit")} draining` : "";
+}
 const END_LABELS = {
  released: "released",
  expired: "expired",
