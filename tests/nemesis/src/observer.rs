@@ -139,7 +139,7 @@ impl Observer for JournalObserver {
     fn answered(&self, number: u64, answer: &Answer) {
         self.journal.record_response(self.worker, number, answer);
         let ttl_ms = self.pending_ttls.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
-        if let Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)) }) = answer {
+        if let Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)), .. }) = answer {
             self.tracker.record_grant(granted, ttl_ms);
         }
     }

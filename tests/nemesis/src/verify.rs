@@ -93,7 +93,7 @@ pub(super) async fn verify_run(
     update_final_states_from_logs(&mut final_states, &nodes);
     let recovery =
         Recovery { healed_at: deadline.started_at(), converged_at, time_limit, new_grants, nodes: final_states };
-    let history = History { records: read_journals(&options.dir)?, faults: outages_of(outcome) };
+    let history = History { records: read_journals(&options.dir)?, faults: outages_of(outcome), ..History::default() };
     let scaled_ms = |slack: Duration| to_millis(slack.mul_f64(testbed.contention_monitor.slowdown_factor()));
     let notification_slack = Duration::from_millis(TimingBounds::default().notification_slack_ms);
     let (expiry_slack_ms, notification_slack_ms) = (scaled_ms(EXPIRY_SLACK), scaled_ms(notification_slack));
@@ -150,7 +150,7 @@ pub fn recheck_run(dir: &Path) -> Result<Report> {
     // The actual faults are unknown, so assume one that never ended. This disables the bound on late expiry.
     let unknown =
         history::FaultRecord { description: "not known".into(), node: None, begin: Moment::default(), end: None };
-    let history = History { records: read_journals(dir)?, faults: vec![unknown] };
+    let history = History { records: read_journals(dir)?, faults: vec![unknown], ..History::default() };
     ensure!(!history.records.is_empty(), "{}: there is no journal of a client", dir.display());
     Ok(check(&CheckerInput { history, node_logs, bounds: TimingBounds::default() }))
 }

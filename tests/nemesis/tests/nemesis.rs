@@ -103,8 +103,11 @@ async fn history_of_killed_client_passes_checker() -> Result<()> {
     records.extend(more);
     cluster.wait_until_all_applied().await?;
     let node_logs = cluster.stop_and_dump_logs()?;
-    let report =
-        check(&CheckerInput { history: History { records, faults: Vec::new() }, node_logs, ..CheckerInput::default() });
+    let report = check(&CheckerInput {
+        history: History { records, ..History::default() },
+        node_logs,
+        ..CheckerInput::default()
+    });
     ensure!(report.is_clean(), "{report}");
     for invariant in [Invariant::C1, Invariant::C3, Invariant::C4, Invariant::C6] {
         ensure!(report.checked_count(invariant) > 0, "{invariant} was never checked");

@@ -83,7 +83,7 @@ pub(super) struct SimEnv<'a> {
     pub(super) owners_and_watches: Option<(OwnerClients, Watches)>,
     /// `None` if the run has no clients of `Lock`, `Renew` and `Unlock`.
     pub(super) mutex_clients: Option<MutexClients>,
-    /// The hosts of the WebSocket, Redis, Dapr, mutex and watch clients, which are subject to link faults.
+    /// The hosts of the WebSocket, Redis, Dapr, mutex, pool and watch clients, which are subject to link faults.
     pub(super) api_hosts: Vec<&'static str>,
     all_nodes_at_max_level: bool,
     link_faults: LinkFaults,
@@ -190,6 +190,9 @@ impl SimEnv<'_> {
         }
         if env.access_admin.is_none() && options.includes_mutex_clients() {
             env.add_mutex_clients(workload.lock_count);
+        }
+        if options.includes_pool_client() {
+            env.add_pool_client();
         }
         env
     }

@@ -29,6 +29,7 @@ mod net;
 mod operator;
 mod options;
 mod persistent;
+mod pool_client;
 mod random;
 mod reverted_disk;
 mod revocation_probe;

@@ -39,6 +39,8 @@ pub struct SimOptions {
     /// Whether clients of `Lock`, `Renew` and `Unlock` run. `Some(true)` rules out access tokens. If `None`, the seed
     /// determines it.
     pub mutex: Option<bool>,
+    /// Whether a client changes stored limits, sets priorities and cancels waits. If `None`, the seed determines it.
+    pub pools: Option<bool>,
     /// Number of nodes that bootstrap the cluster. If `None`, the seed determines it.
     pub voters: Option<u64>,
     /// What followers lack when the persistent faults begin. If `None`, the seed determines it.
@@ -83,6 +85,11 @@ impl SimOptions {
         self.mutex.unwrap_or(self.seed % 7 >= 4)
     }
 
+    /// Returns whether the client of pools runs. The seeded bugs name none of these seeds.
+    pub(super) fn includes_pool_client(&self) -> bool {
+        self.pools.unwrap_or(self.seed % 11 >= 5)
+    }
+
     /// Returns whether the options demand clients that need a recent format level and have no access token.
     pub(super) fn forces_anonymous_clients(&self) -> bool {
         self.websocket || self.mutex == Some(true)
@@ -109,6 +116,7 @@ impl SimOptions {
             round_trip_ms: None,
             websocket: false,
             mutex: None,
+            pools: None,
             voters: None,
             backlog: None,
             rounds: None,

@@ -23,7 +23,7 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use leasehold_checker::clock::Moment;
 use leasehold_checker::history::{History, Recorder};
-use leasehold_checker::workload::{Probes, Workload, WorkloadOptions};
+use leasehold_checker::workload::{POOL_TTL, Probes, Workload, WorkloadOptions};
 use leasehold_client::{ClientOptions, cluster_status};
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{self, Exit, Failure};
@@ -127,7 +127,9 @@ async fn run_scenario(
     // may have used these names.
     let (scope, http_endpoints) =
         (format!("check-{id}/"), cluster.addresses().into_iter().map(|node| node.http).collect());
-    let options = WorkloadOptions { scope, http_endpoints, level, ..WorkloadOptions::new(id) }.with_ttls_in(&ttls);
+    let options =
+        WorkloadOptions { scope, http_endpoints, level, pool_ttl: Some(POOL_TTL), ..WorkloadOptions::new(id) };
+    let options = options.with_ttls_in(&ttls);
     let probes = Probes::start(&base, &options.scope, &ttls).await.map_err(cannot_start)?;
     let mut workload = Workload::start_with(&base, &options, &Recorder::new()).await.map_err(cannot_start)?;
 
@@ -146,10 +148,15 @@ async fn run_scenario(
         };
         Ok::<_, Failure>(Run { ended: start.elapsed(), held_token: probes.held_token(), ..run })
     };
-    let mut run = tokio::select! {
-        run = Box::pin(scenario) => run?,
+    let run = tokio::select! {
+        run = Box::pin(scenario) => run,
         never = Box::pin(exits.watch(&base)) => never,
     };
+    if run.is_err() {
+        // This removes the workload's stored limits.
+        workload.finish().await;
+    }
+    let mut run = run?;
     let observations = probes.observations(start);
     run.leaders = run::leaders(&observations);
     run.write_waits = observations.into_iter().map(|node| node.write_waits).collect();

@@ -79,7 +79,7 @@ mod tests {
     fn pauses(waits_of_node_1: &[Range<u64>], grants_ms: &[u64]) -> Pauses {
         let records = grants_ms.iter().map(|&time| grant("a", time, 0..time, Mode::Exclusive)).collect();
         let write_waits = vec![waits_of_node_1.iter().cloned().map(ms).collect(), Vec::new(), vec![ms(0..60_000)]];
-        Pauses::of(&Run { history: History { records, faults: Vec::new() }, write_waits, ..Run::default() })
+        Pauses::of(&Run { history: History { records, ..History::default() }, write_waits, ..Run::default() })
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
-use leasehold_checker::checks::{self, Facts, Invariant, Report, Violation, check_held_lock};
+use leasehold_checker::checks::{self, Facts, Invariant, Report, Violation, check_held_lock, check_pools};
 use leasehold_checker::clock::Moment;
 use leasehold_checker::history::{Api, Mode, Record, Response};
 use leasehold_command_io::output::format_duration;
@@ -21,11 +21,14 @@ const OPERATIONS_MIN: usize = 100;
 
 /// The invariants that a run can check, with their names. Violations are reported in this order, which puts those first
 /// that are easiest to understand.
-pub(super) const CHECKS: [(Invariant, &str); 10] = [
+pub(super) const CHECKS: [(Invariant, &str); 13] = [
     (Invariant::C4, "no two holders, and no lease ends early"),
     (Invariant::HeldLock, "a lock held throughout keeps its token"),
     (Invariant::C2, "fencing tokens rise"),
     (Invariant::C18, "a semaphore's slot has one holder"),
+    (Invariant::C20, "grants stay within a stored limit"),
+    (Invariant::C8, "waiters are served by priority"),
+    (Invariant::C21, "a cancelled wait is over"),
     (Invariant::C16, "a repeated request gets one grant"),
     (Invariant::C3, "grants are in order, and denials have a cause"),
     (Invariant::C12, "reads are current"),
@@ -59,6 +62,7 @@ impl Verdict {
     pub(super) fn of(run: &Run) -> Self {
         let (facts, mut report) = (Facts::new(&run.history.records, &[]), Report::default());
         checks::check(&facts, &mut report);
+        check_pools(&run.history.pool_records, &mut report);
         check_held_lock(&facts, run.held_token, Moment(run.command.end.as_nanos() as u64), &mut report);
         for (node, state) in (1..).zip(&run.nodes) {
             let error = match state {
@@ -181,7 +185,9 @@ pub(super) mod tests {
     use std::os::unix::process::ExitStatusExt as _;
     use std::process::ExitStatus;
 
-    use leasehold_checker::history::{Acquire, Call, History, ObservedHolder, Release};
+    use leasehold_checker::history::{
+        Acquire, Call, History, ObservedHolder, PoolCall, PoolHoldState, PoolRecord, Release,
+    };
 
     use super::*;
     use crate::check::exits::NodeExit;
@@ -221,7 +227,7 @@ pub(super) mod tests {
         records.iter_mut().zip(Api::ALL.into_iter().cycle()).for_each(|(record, api)| record.api = api);
         let ended = Duration::from_secs(10);
         Run {
-            history: History { records, faults: Vec::new() },
+            history: History { records, ..History::default() },
             faults: vec![fault("kill", 0..10_000)],
             command: Duration::ZERO..ended,
             faults_ended: ended,
@@ -268,6 +274,16 @@ pub(super) mod tests {
         assert_headline(&run, "INCONCLUSIVE: the command failed (exit status: 3)");
         run.history.records.extend([200, 201].map(|token| grant("b", token, 2_000..2_001, Mode::Exclusive)));
         assert_headline(&run, "FAILED: the cluster violated \"no two holders");
+    }
+
+    #[test]
+    fn violation_on_a_pool_fails_the_run() {
+        let mut run = run_with_cycles(50);
+        run.history.pool_records.extend([PoolHoldState::Cancelled, PoolHoldState::Waiting].map(|state| {
+            let call = PoolCall::Hold { owner: "o".into(), permits: 1, priority: 0, state };
+            PoolRecord { lock: "b".into(), invoked_at: Moment(0), ended_at: Moment(0), call }
+        }));
+        assert_headline(&run, "FAILED: the cluster violated \"a cancelled wait is over\"");
     }
 
     #[test]

@@ -14,6 +14,7 @@ mod intervals;
 mod linearizable;
 mod log_evidence;
 mod moving;
+mod pools;
 pub mod report;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ mod unseen_requests;
 pub use facts::{Facts, LeaseHistory, TokenHistory};
 pub use held_lock::check as check_held_lock;
 pub use log_evidence::{GrantEvidence, LogEvidence};
+pub use pools::check as check_pools;
 pub use report::{Invariant, Report, Violation};
 
 use crate::clock::Moment;
@@ -35,7 +37,7 @@ pub struct UnrecordedGrant {
     pub until: Moment,
 }
 
-/// Runs every check, and adds the results to `report`.
+/// Runs every check of the records in `facts`, and adds the results to `report`.
 pub fn check(facts: &Facts<'_>, report: &mut Report) {
     c02_tokens::check(facts, report);
     c03_grants::check(facts, report);

@@ -2,12 +2,14 @@
 
 mod api;
 mod mode;
+mod pool;
 mod record;
 mod recorder;
 mod request_id;
 
 pub use api::Api;
 pub use mode::{Mode, are_compatible, is_compatible};
+pub use pool::{PoolCall, PoolHoldState, PoolHolder, PoolLimit, PoolRecord, PoolState, PoolWaiter};
 pub use record::COVERAGE_KINDS;
 pub use record::{
     Acquire, Call, FaultRecord, ObservedHolder, OpenSession, Record, Release, Renew, RequestAge, Response,
@@ -29,6 +31,8 @@ pub struct History {
     pub records: Vec<Record>,
     /// The faults injected during the run.
     pub faults: Vec<FaultRecord>,
+    /// The calls on pools with a stored limit, in order. The checks of `records` assume a fixed limit.
+    pub pool_records: Vec<PoolRecord>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -37,6 +41,8 @@ enum HistoryLine {
     Record(Record),
     #[serde(rename = "fault")]
     Fault(FaultRecord),
+    #[serde(rename = "pool_call")]
+    Pool(PoolRecord),
 }
 
 impl History {
@@ -56,7 +62,8 @@ impl History {
             [Some(&mut record.invoked_at), record.first_sent_at.as_mut(), record.completed_at.as_mut()]
         });
         let faults = self.faults.iter_mut().flat_map(|fault| [Some(&mut fault.begin), fault.end.as_mut()]);
-        for moment in calls.chain(faults).flatten() {
+        let pool_calls = self.pool_records.iter_mut().flat_map(|call| [&mut call.invoked_at, &mut call.ended_at]);
+        for moment in calls.chain(faults).flatten().chain(pool_calls) {
             moment.0 -= start.0;
         }
     }
@@ -64,7 +71,8 @@ impl History {
     /// Writes the history as one JSON object per line.
     pub fn write(&self, mut writer: impl Write) -> io::Result<()> {
         let records = self.records.iter().cloned().map(HistoryLine::Record);
-        for line in records.chain(self.faults.iter().cloned().map(HistoryLine::Fault)) {
+        let pool_records = self.pool_records.iter().cloned().map(HistoryLine::Pool);
+        for line in records.chain(pool_records).chain(self.faults.iter().cloned().map(HistoryLine::Fault)) {
             serde_json::to_writer(&mut writer, &line)?;
             writer.write_all(b"\n")?;
         }
@@ -78,6 +86,7 @@ impl History {
             match serde_json::from_str(&line?)? {
                 HistoryLine::Record(record) => history.records.push(record),
                 HistoryLine::Fault(fault) => history.faults.push(fault),
+                HistoryLine::Pool(record) => history.pool_records.push(record),
             }
         }
         Ok(history)
@@ -101,6 +110,8 @@ mod tests {
             call: Call::Renew(Renew { lease: "00ff".into(), token: Some(7), ttl_ms: 1000 }),
             response: Response::Renewed { left_ms: 1000 },
         });
+        let (now, call) = (Moment::now(), PoolCall::Release { owner: "o".into() });
+        recorder.push_pool_record(PoolRecord { lock: "b".into(), invoked_at: now, ended_at: now, call });
         let fault = recorder.begin_fault("kill -9", Some(2));
         recorder.end_fault(fault);
         let history = recorder.take();

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::{FaultRecord, History, Record};
+use super::{FaultRecord, History, PoolRecord, Record};
 use crate::clock::Moment;
 
 /// A destination for records that a client creates itself.
@@ -39,6 +39,10 @@ impl Recorder {
     /// Adds a record that was built elsewhere.
     pub fn push(&self, record: Record) {
         self.0.lock().records.push(record);
+    }
+
+    pub fn push_pool_record(&self, record: PoolRecord) {
+        self.0.lock().pool_records.push(record);
     }
 
     /// Records the start of a fault. Returns the index to pass to [`Recorder::end_fault`].

@@ -136,7 +136,7 @@ fn combine_duplicates(duplicates: &[SendOutcome]) -> &SendOutcome {
 
 fn response_for_lock(answer: &Answer, name: &str) -> Response {
     let result = match answer {
-        Answer::Acquire(v1::AcquireResponse { result: Some(result) }) => result,
+        Answer::Acquire(v1::AcquireResponse { result: Some(result), .. }) => result,
         // A request that the node had already forwarded or queued continues after the node stops.
         Answer::Error(error) if error.reason == REASON_STOPPING => return Response::Unknown,
         other => return failure_response(other),
@@ -174,13 +174,13 @@ mod tests {
     }
 
     fn held_response() -> Answer {
-        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Busy(v1::Busy::default())) })
+        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Busy(v1::Busy::default())), priority: 0 })
     }
 
     fn granted_response(token: u64) -> Answer {
         let grants = vec![v1::Grant { name: "a".into(), token, ..Default::default() }];
         let granted = v1::Granted { grants, ..Default::default() };
-        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)) })
+        Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)), priority: 0 })
     }
 
     type TimedResponse = Option<(Moment, Answer)>;
@@ -232,8 +232,10 @@ mod tests {
     #[test]
     fn rejected_retry_does_not_end_wait_of_earlier_attempt() {
         let result = Some(AcquireResult::WaitEnded(Default::default()));
-        let sends =
-            [(1, Some((90, Answer::Acquire(v1::AcquireResponse { result })))), (2, Some((25, limit_response())))];
+        let sends = [
+            (1, Some((90, Answer::Acquire(v1::AcquireResponse { result, priority: 0 })))),
+            (2, Some((25, limit_response()))),
+        ];
         assert_eq!(combined_outcome(&sends), (Some(Moment(90)), Response::WaitEnded));
     }
 

@@ -4,12 +4,14 @@
 mod acquires;
 mod holds;
 mod jobs;
+mod pools;
 mod probes;
 mod raw_grpc;
 mod wire_recorder;
 mod worker;
 
 pub use holds::{WebSocket, run_hold_callers};
+pub use pools::{POOL_TTL, run_pool_client};
 pub use probes::{NodeError, NodeObservations, Probes};
 pub use raw_grpc::ConnectionPool;
 pub use raw_grpc::run_raw_grpc_client;
@@ -81,6 +83,8 @@ pub struct WorkloadOptions {
     pub seed: u64,
     /// Whether clients request minimum holds.
     pub sends_min_holds: bool,
+    /// Adds a client that changes stored limits, whose holds have this TTL.
+    pub pool_ttl: Option<Duration>,
     /// Whether clients list locks.
     pub lists_locks: bool,
     /// Receives the responses to the try-locks of raw gRPC clients.
@@ -105,6 +109,7 @@ impl WorkloadOptions {
             pinned_client_per_endpoint: false,
             seed,
             sends_min_holds: false,
+            pool_ttl: None,
             lists_locks: true,
             try_lock_observer: None,
             external_resources: None,
@@ -116,7 +121,8 @@ impl WorkloadOptions {
     pub fn with_ttls_in(self, allowed: &RangeInclusive<Duration>) -> Self {
         let nearest_ms = |ms| nearest_ttl(Duration::from_millis(ms), allowed).as_millis() as u64;
         let ttl_range_ms = (nearest_ms(self.ttl_range_ms.0), nearest_ms(self.ttl_range_ms.1));
-        Self { ttl_range_ms, session_ttl: nearest_ttl(self.session_ttl, allowed), ..self }
+        let pool_ttl = self.pool_ttl.map(|ttl| nearest_ttl(ttl, allowed));
+        Self { ttl_range_ms, pool_ttl, session_ttl: nearest_ttl(self.session_ttl, allowed), ..self }
     }
 
     fn lock_name(&self, number: u32) -> String {
@@ -237,6 +243,11 @@ impl Workload {
             let (number, base, options) = (workload.wire_recorders.len() as u32, base.clone(), options.clone());
             let (sink, stop) = (Arc::new(recorder.clone()), workload.stop.clone());
             workload.tasks.spawn(async move { run_hold_callers(number, &base, &options, sink, stop).await });
+        }
+        if let Some(ttl) = options.pool_ttl {
+            let (base, scope) = (base.clone(), options.scope.clone());
+            let (recorder, stop) = (recorder.clone(), workload.stop.clone());
+            workload.tasks.spawn(async move { run_pool_client(&base, &scope, ttl, recorder, stop).await });
         }
         Ok(workload)
     }

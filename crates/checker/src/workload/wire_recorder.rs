@@ -68,7 +68,7 @@ impl WireRecorder {
 
     /// Records the response to the operation with this sequence number.
     pub fn record_response(&self, number: u64, at: Moment, answer: Answer) {
-        if matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(_)) })) {
+        if matches!(answer, Answer::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(_)), .. })) {
             self.grant_count.fetch_add(1, Ordering::Relaxed);
         }
         let mut sends = self.sent_operations.lock().unwrap_or_else(PoisonError::into_inner);

@@ -141,7 +141,7 @@ impl LoggedHolds {
                 let span = self.by_owner.entry(Arc::clone(owner)).or_default().open_span(index);
                 if let EventKind::Granted { grant, .. } = event {
                     let logged = LoggedGrant::new(index, grant.grants[0].token.0, *request, grant.lease);
-                    span.grant = Some(LoggedGrant { slot: grant.grants[0].slot, ..logged });
+                    span.grant = Some(LoggedGrant { slot: grant.grants[0].slots.first().copied(), ..logged });
                 }
             }
             EventKind::WaitEnded { owner, reason, .. } | EventKind::GrantEnded { owner, reason, .. } => {

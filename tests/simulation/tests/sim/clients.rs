@@ -63,6 +63,26 @@ fn lock_renew_and_unlock_keep_their_promises_under_faults() {
     assert!(summary["cases"]["mutex-http/unlocked"].as_u64() > Some(0), "{}", summary["cases"]);
 }
 
+#[test]
+fn pools_keep_their_rules_under_faults() {
+    let args =
+        "--seed 2 --once --steps 6000 --clients 2 --round-trip 0 --fixed-members --only kill --level 10 --pools true";
+    let (output, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();
+    assert!(output.status.success(), "{}", violations_text(&summary));
+    for case in [
+        "several-slots-granted",
+        "excluded-slot-skipped",
+        "slot-draining",
+        "paused-with-waiters",
+        "priority-served-first",
+        "oversized-waiter-passed",
+        "cancelled-wait-resent",
+        "holder-kept-after-cancel",
+    ] {
+        assert!(summary["cases"][format!("pools/{case}")].as_u64() > Some(0), "{case}: {}", summary["cases"]);
+    }
+}
+
 /// One node runs an older build, so the id works, but no node cleans up after a call that has one.
 #[test]
 fn lock_can_be_repeated_below_the_level_of_its_cleanup() {

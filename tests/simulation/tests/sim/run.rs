@@ -15,13 +15,13 @@ pub(crate) fn run_sim(args: &[&str]) -> Result<(Output, Value)> {
     run_sim_as_drawn(&[&["--voters", "3", "--backlog", "none", "--rounds", "0", "--ask", "none"], args].concat())
 }
 
-/// Runs `sim` without the clients of `Lock`, unless `args` has `--mutex true`. They would change the timing that the seeds
-/// in these tests were chosen for.
+/// Runs `sim` without the clients of `Lock` and of pools, unless `args` has `--mutex true` or `--pools true`. They
+/// would change the timing that the seeds in these tests were chosen for.
 pub(crate) fn run_sim_as_drawn(args: &[&str]) -> Result<(Output, Value)> {
     let dir = tempfile::tempdir()?;
     let json = dir.path().join("summary.json");
     let output = Command::new(env!("CARGO_BIN_EXE_sim"))
-        .args(["--mutex", "false"])
+        .args(["--mutex", "false", "--pools", "false"])
         .args(args)
         .arg("--json")
         .arg(&json)

@@ -1,11 +1,13 @@
 //! C8: grants are made in queue order. Of two conflicting requests for a lock, the one that was queued or immediately
-//! granted first has the lower token. A wait that has ended is never granted. Conversions are not checked, because an
-//! upgrade bypasses the queue.
+//! granted first has the lower token, unless it has a lower priority or may have been oversized. A wait that has ended
+//! is never granted. Conversions are not checked, because an upgrade bypasses the queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_reference::are_compatible;
-use leasehold_state_machine::{Acquire, CancelOutcome, LeaseRequest, Mode, Outcome, RequestId};
+use leasehold_state_machine::{
+    Acquire, CancelOutcome, ChangeSetting, LeaseRequest, Mode, Operation, Outcome, RequestId, Setting,
+};
 
 use super::facts::{AppliedCommand, Facts, LogFacts, qualified_lock_name};
 use super::report::{Invariant::C8, Report};
@@ -19,6 +21,7 @@ struct QueueArrival<'a> {
     /// The latest wait deadline in log time, or `None` if the request was granted immediately.
     wait_deadline: Option<u64>,
     mode: Mode,
+    acquire: &'a Acquire,
 }
 
 /// A grant and the arrival of its request.
@@ -39,9 +42,22 @@ pub(super) fn check(facts: &Facts<'_>, report: &mut Report) {
         check_wait_was_active(log, report, &grant, &granted_at);
         locks.entry(lock).or_default().push(grant);
     }
+    let pools = locks_with_stored_limit(log);
     for grants in locks.into_values() {
-        check_order(grants, report);
+        check_order(grants, &pools, report);
     }
+}
+
+/// Returns the namespace and name of each lock whose limit the log sets at any time.
+fn locks_with_stored_limit<'a>(log: &LogFacts<'a>) -> BTreeSet<(&'a str, &'a str)> {
+    let commands = log.log.committed_entries().flat_map(|entry| &entry.commands);
+    let locks = commands.filter_map(|command| match &command.operation {
+        Operation::ChangeSetting(ChangeSetting::Set(Setting::Semaphore { namespace, name, .. })) => {
+            Some((namespace.as_str(), name.as_str()))
+        }
+        _ => None,
+    });
+    locks.collect()
 }
 
 /// Returns the granted token for each pair of request and lock, from both logged outcomes and client responses.
@@ -60,12 +76,14 @@ fn grant_log_times(facts: &Facts<'_>, log: &LogFacts<'_>) -> BTreeMap<u64, u64> 
     }
 }
 
-fn check_order(mut grants: Vec<GrantWithArrival<'_>>, report: &mut Report) {
+fn check_order(mut grants: Vec<GrantWithArrival<'_>>, pools: &BTreeSet<(&str, &str)>, report: &mut Report) {
     grants.sort_by_key(|grant| grant.arrival.command.log_position());
-    // The highest token among earlier arrivals, per mode. There are only a few modes.
-    let mut greatest: BTreeMap<Mode, &GrantWithArrival<'_>> = BTreeMap::new();
+    // The highest token among earlier arrivals, per mode and priority. There are only a few of those.
+    let mut greatest: BTreeMap<(Mode, i32), &GrantWithArrival<'_>> = BTreeMap::new();
     for next in &grants {
-        let conflicting = greatest.values().filter(|first| !are_compatible(first.arrival.mode, next.arrival.mode));
+        let Acquire { namespace, locks, priority, .. } = next.arrival.acquire;
+        let ahead = greatest.values().filter(|first| first.arrival.acquire.priority >= *priority);
+        let conflicting = ahead.filter(|first| !are_compatible(first.arrival.mode, next.arrival.mode));
         let overtaken = conflicting.max_by_key(|first| first.token).filter(|first| first.token >= next.token);
         report.check_no_counterexample(C8, overtaken, |GrantWithArrival { lock, request, token, arrival }| {
             let (index, next_index) = (arrival.command.entry.index, next.arrival.command.entry.index);
@@ -75,7 +93,11 @@ fn check_order(mut grants: Vec<GrantWithArrival<'_>>, report: &mut Report) {
                 next.request, next.token
             )
         });
-        let greatest_in_mode = greatest.entry(next.arrival.mode).or_insert(next);
+        // An oversized waiter blocks no request, on any of its locks (M146).
+        if locks.iter().any(|lock| pools.contains(&(namespace.as_str(), lock.name.as_str()))) {
+            continue;
+        }
+        let greatest_in_mode = greatest.entry((next.arrival.mode, *priority)).or_insert(next);
         if greatest_in_mode.token < next.token {
             *greatest_in_mode = next;
         }
@@ -115,7 +137,7 @@ fn arrival_of<'a>(
                     |arrival: &QueueArrival<'_>| arrival.wait_deadline.is_some_and(|last| applied.entry.now <= last);
                 let kept = arrival.take().filter(|arrival| is_open(arrival) && !has_left(arrival));
                 let command = kept.map_or(*applied, |kept| kept.command);
-                arrival = Some(QueueArrival { command, wait_deadline: Some(queued.deadline.0), mode });
+                arrival = Some(QueueArrival { command, wait_deadline: Some(queued.deadline.0), mode, acquire });
             }
             Outcome::Granted(granted) if granted.grants.iter().any(|grant| grant.token.0 == token) => {
                 // A request that is retried and granted immediately after its wait expired or was canceled counts as a
@@ -128,6 +150,7 @@ fn arrival_of<'a>(
                     command: *applied,
                     wait_deadline: None,
                     mode,
+                    acquire,
                 }));
             }
             _ => {}
@@ -189,7 +212,9 @@ fn check_wait_was_active(
 
 #[cfg(test)]
 mod tests {
-    use leasehold_state_machine::{CancelOutcome, Command, LeaseId, LeaseRequest, Mode, Outcome};
+    use leasehold_state_machine::{
+        CancelOutcome, ChangeSetting, Command, LeaseId, LeaseRequest, Mode, Operation, Outcome, Setting, StoredLimit,
+    };
 
     use super::super::fixture::{
         Fixture, acquire_op, acquire_op_with, cancel_op, granted_outcome, granted_outcome_with, normal_entry,
@@ -323,6 +348,27 @@ mod tests {
         let fixture = fixture.with_grant_after_wait("a", 2, 0, 90).replace_last_token(5);
         fixture
             .assert_violated(C8, &["C8", &request_id(2).to_string(), "token 5", &request_id(4).to_string(), "token 2"]);
+    }
+
+    /// Grants request 4 before request 3, which was queued earlier.
+    fn with_overtaking_grant(queued: Fixture, priority: i32) -> Fixture {
+        let acquire = acquire_op_with("a", 4, 1, Some(5_000), |acquire| acquire.priority = priority);
+        let log = queued.log_entry(35, acquire, queued_outcome(0, 5_035)).finish_node_log(1);
+        let overtaken = log.with_grant_after_wait("a", 4, 0, 50).replace_last_token(2);
+        overtaken.with_grant_after_wait("a", 3, 0, 60).replace_last_token(3)
+    }
+
+    #[test]
+    fn only_a_higher_priority_may_overtake() {
+        with_overtaking_grant(holder_with_two_waiters(), 1).assert_holds(C8);
+        with_overtaking_grant(holder_with_two_waiters(), -1).assert_violated(C8, &["token 3", "smaller token 2"]);
+    }
+
+    #[test]
+    fn waiter_of_a_lock_with_a_stored_limit_may_be_overtaken() {
+        let pool = Setting::Semaphore { namespace: "default".into(), name: "a".into(), limit: StoredLimit::default() };
+        let set = Operation::ChangeSetting(ChangeSetting::Set(pool));
+        with_overtaking_grant(holder_with_two_waiters().log_entry(32, set, Outcome::Done), 0).assert_holds(C8);
     }
 
     #[test]

@@ -34,7 +34,7 @@ mod tests {
         let Outcome::Granted(mut granted) = granted_outcome_with("a", 1, PERMIT, LeaseId(1), 1_000) else {
             unreachable!()
         };
-        Arc::make_mut(&mut granted.grants)[0].slot = Some(0);
+        Arc::make_mut(&mut granted.grants)[0].slots = vec![0];
         let log =
             Fixture::default().log_bootstrap().log_entry(10, acquire, Outcome::Granted(granted)).finish_node_log(1);
         let granted = log.with_custom_grant("a", 1, 0, 100, |acquire| acquire.mode = observed_mode(PERMIT));

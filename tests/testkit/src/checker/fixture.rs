@@ -211,7 +211,7 @@ pub(super) fn granted_outcome(lock: &str, token: u64) -> Outcome {
 }
 
 pub(super) fn granted_outcome_with(lock: &str, token: u64, mode: Mode, lease: LeaseId, left_ms: u64) -> Outcome {
-    let grants = [GrantedLock { name: lock.into(), mode, token: FencingToken(token), slot: None }].into();
+    let grants = [GrantedLock { name: lock.into(), mode, token: FencingToken(token), slots: Vec::new() }].into();
     Outcome::Granted(GrantOutcome { lease, grants, left_ms, confirm: false, forced: 0, min_hold_ms: 0 })
 }
 

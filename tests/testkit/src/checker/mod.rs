@@ -96,6 +96,7 @@ pub fn check_with_unrecorded_grants(input: &CheckerInput, unrecorded_grants: &[U
     let mut report = Report::default();
     c01_log_consistency::check(&facts, &mut report);
     checks::check(&facts, &mut report);
+    checks::check_pools(&input.history.pool_records, &mut report);
     limit_undecided_locks(&mut report);
     c02_logged_tokens::check(&facts, &mut report);
     c05_timely_expiry::check(&facts, &mut report);

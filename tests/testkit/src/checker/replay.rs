@@ -33,6 +33,7 @@ pub(super) struct ReplayedGrant {
     pub(super) token: u64,
     pub(super) lock: String,
     pub(super) mode: Mode,
+    /// The slot of a single permit.
     pub(super) slot: Option<u32>,
     pub(super) request: RequestId,
     /// The request's latest attempt number at the time of the grant.
@@ -113,7 +114,8 @@ impl Replay {
                 for grant in granted.grants.iter() {
                     let FencingToken(token) = grant.token;
                     let lock = qualified_lock_name(namespace, &grant.name);
-                    let (log_time, mode, slot) = (log_time.0, grant.mode, grant.slot);
+                    let (log_time, mode) = (log_time.0, grant.mode);
+                    let slot = grant.slots.first().copied().filter(|_| grant.slots.len() == 1);
                     let grant = ReplayedGrant { token, lock, mode, slot, request, attempt, index, log_time, end: None };
                     self.grants.insert(token, grant);
                 }

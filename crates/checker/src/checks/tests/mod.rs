@@ -13,6 +13,7 @@ mod held_lock;
 mod history_fixture;
 mod linearizable;
 mod moving;
+mod pools;
 mod witnesses;
 
 use self::history_fixture::{HistoryFixture, NodeLogs};

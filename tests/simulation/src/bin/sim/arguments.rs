@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 
 /// Printed for `--help`, and when the arguments are invalid.
 pub(super) const USAGE: &str =
-    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--voters N] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--mutex BOOL] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--backlog KIND] [--rounds N] [--ask QUESTION] [--plain-raft] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
+    "usage: sim [--seeds N] [--steps M] [--seed FIRST] [--voters N] [--clients K] [--clock-ppm N] [--lying-disks] [--fixed-members] [--level L] [--round-trip MS] [--websocket] [--mutex BOOL] [--pools BOOL] [--without FAULTS] [--only FAULT] [--persistent FAULT:ROLE] [--backlog KIND] [--rounds N] [--ask QUESTION] [--plain-raft] [--once] [--stop-at-first] [--require-coverage] [--jobs J] [--json FILE] [--trace FILE]
   --seeds N     how many seeds, each run twice and compared (1)
   --steps M     simulated milliseconds with faults, healing not counted (10000)
   --seed FIRST  the first seed (drawn from the clock)
@@ -24,6 +24,7 @@ pub(super) const USAGE: &str =
   --round-trip MS  between sites; 0 is a single site (drawn from the seed: up to 300 in a third of the seeds)
   --websocket   every seed has clients on /v1/connect instead of Redis, Dapr and watches (default: even seeds without access tokens)
   --mutex BOOL  whether clients call Lock, Renew and Unlock; true rules out access tokens (3 of 7 seeds without access tokens)
+  --pools BOOL  whether a client changes stored limits, sets priorities and cancels waits (6 of 11 seeds)
   --without FAULTS  skip these comma-separated faults when they are drawn
   --only FAULT  every fault that is drawn is this one
   --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; two with a comma between them; or any, or none (any in half of the seeds, none with --only)
@@ -58,6 +59,7 @@ pub(super) struct Arguments {
     pub(super) round_trip_ms: Option<u64>,
     pub(super) websocket: bool,
     pub(super) mutex: Option<bool>,
+    pub(super) pools: Option<bool>,
     pub(super) without_faults: BTreeSet<SimFault>,
     pub(super) only_fault: Option<SimFault>,
     pub(super) persistent_fault: Option<PersistentFault>,
@@ -99,6 +101,7 @@ impl Arguments {
                 "--fixed-members" => arguments.fixed_members = true,
                 "--websocket" => arguments.websocket = true,
                 "--mutex" => arguments.mutex = Some(parse_value(&arg, &value()?)?),
+                "--pools" => arguments.pools = Some(parse_value(&arg, &value()?)?),
                 "--level" => arguments.level = Some(parse_number(&arg, &value()?, LEVEL_MAX.into())? as u32),
                 "--round-trip" => arguments.round_trip_ms = Some(parse_value(&arg, &value()?)?),
                 // Obsolete flag that is accepted for compatibility and ignored.
@@ -140,6 +143,7 @@ impl Arguments {
         args.extend(self.fixed_members.then(|| "--fixed-members".to_owned()));
         args.extend(self.websocket.then(|| "--websocket".to_owned()));
         args.extend(self.mutex.iter().flat_map(|mutex| ["--mutex".to_owned(), mutex.to_string()]));
+        args.extend(self.pools.iter().flat_map(|pools| ["--pools".to_owned(), pools.to_string()]));
         args.extend(self.level.iter().flat_map(|level| ["--level".to_owned(), level.to_string()]));
         args.extend(self.round_trip_ms.iter().flat_map(|ms| ["--round-trip".to_owned(), ms.to_string()]));
         if !self.without_faults.is_empty() {

@@ -31,6 +31,7 @@ pub(super) fn run_as_child(arguments: &Arguments) -> Result<bool> {
         is_plain_raft: arguments.plain_raft,
         websocket: arguments.websocket,
         mutex: arguments.mutex,
+        pools: arguments.pools,
         format_level: arguments.level,
         round_trip_ms: arguments.round_trip_ms,
         ..SimOptions::new(arguments.first_seed, arguments.steps)
