@@ -1,11 +1,12 @@
 //! A simulated host that runs a program from a recipe.
 
 use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use leasehold_system_tests::DevNode;
 use leasehold_testkit::cluster::{CLUSTER_TIMEOUT, eventually};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -40,6 +41,29 @@ impl Host {
         let mut shell = Command::new("sh");
         shell.args(["-c", script]);
         Self::start(name, dir, dev, shell)
+    }
+
+    /// Starts a shell script that calls `./PROGRAM`, which runs `lines` and then waits for [`Self::finish_job`].
+    pub(crate) fn start_job(
+        name: &str,
+        dir: &Path,
+        dev: &DevNode,
+        (program, lines): (&str, &str),
+        script: &str,
+    ) -> Result<Self> {
+        let home = dir.join(name);
+        fs::create_dir_all(&home)?;
+        fs::write(home.join(program), format!("#!/bin/sh\n{lines}\nuntil [ -e finish ]; do sleep 0.05; done\n"))?;
+        fs::set_permissions(home.join(program), fs::Permissions::from_mode(0o755))?;
+        Self::start_shell(name, dir, dev, script)
+    }
+
+    /// Lets the program of [`Self::start_job`] exit, and waits until its script has succeeded.
+    pub(crate) async fn finish_job(&mut self) -> Result<()> {
+        File::create(self.log_path.with_file_name("finish"))?;
+        let status = self.wait_for_exit().await?;
+        ensure!(status.success(), "{} ended with {status}: {}", self.name, self.output());
+        Ok(())
     }
 
     /// Returns the combined stdout and stderr so far.

@@ -3,6 +3,8 @@
 mod ci;
 mod cron;
 mod deploy;
+mod deploy_queue;
+mod gpu_pool;
 pub(crate) mod host;
 mod leader;
 mod metrics;

@@ -12,6 +12,8 @@ pub(crate) const APSCHEDULER_HEADING: &str = "A scheduler in the program";
 pub(crate) const MIGRATIONS_HEADING: &str = "Migrations at pod startup";
 pub(crate) const CRON_HEADING: &str = "Cron jobs and scripts";
 pub(crate) const DEPLOY_HEADING: &str = "Deploys and Terraform";
+pub(super) const DEPLOY_QUEUE_HEADING: &str = "A deploy queue";
+pub(super) const GPU_POOL_HEADING: &str = "A pool of GPUs";
 pub(crate) const LEADER_HEADING: &str = "Leader election";
 pub(crate) const METRICS_HEADING: &str = "Lock metrics with OpenTelemetry";
 pub(super) const CI_HEADING: &str = "Several steps of a CI job";
@@ -53,8 +55,18 @@ impl Drop for Recipe {
 #[test]
 fn every_recipe_is_tested() -> Result<()> {
     let on_page: BTreeSet<String> = page_code_blocks("recipes.md")?.into_iter().map(|block| block.heading).collect();
-    let tested = [SCHEDULER_HEADING, MIGRATIONS_HEADING, CRON_HEADING, DEPLOY_HEADING, LEADER_HEADING];
-    let tested: BTreeSet<String> = tested.into_iter().chain([SYSTEMD_HEADING, CI_HEADING]).map(str::to_owned).collect();
+    let tested = [
+        SCHEDULER_HEADING,
+        SYSTEMD_HEADING,
+        MIGRATIONS_HEADING,
+        CRON_HEADING,
+        DEPLOY_HEADING,
+        DEPLOY_QUEUE_HEADING,
+        GPU_POOL_HEADING,
+        CI_HEADING,
+        LEADER_HEADING,
+    ];
+    let tested = BTreeSet::from(tested.map(str::to_owned));
     ensure!(on_page == tested, "the page has {on_page:?}, the tests {tested:?}");
     Ok(())
 }

@@ -19,13 +19,15 @@ use super::host::Host;
 use super::page::{APSCHEDULER_HEADING, CI_HEADING, LEADER_HEADING, METRICS_HEADING, page_code_blocks};
 
 /// Text that identifies each code block of docs/recipes.md that works under a lock, and the name of that lock.
-const RECIPES: [(&str, &str); 7] = [
+const RECIPES: [(&str, &str); 9] = [
     ("celery -A", "celery-beat"),
     ("bin/worker", "billing-worker"),
     ("./migrate", "shop/migrations"),
     ("bin/backup", "backup"),
     ("./deploy", "shop/deploy"),
     ("terraform apply", "terraform/prod"),
+    ("--priority", "shop/deploy"),
+    ("./train", "gpus"),
     ("def lead", "report"),
 ];
 /// The heading of each such block in docs/reference/clients.md, and the name of its lock.
@@ -77,7 +79,8 @@ fn shell_command(text: &str, home: &Path) -> Result<Option<Command>> {
     let unit_command = text.lines().find_map(|line| line.strip_prefix("ExecStart="));
     let mut line = unit_command.or(text.lines().last()).context("an empty block")?.replace("/usr/local/bin/", "");
     line = line.trim_start_matches(['0', '3', '*', ' ']).to_owned();
-    let mut scripts = ["migrate", "backup", "deploy", "worker"].map(|name| (name, SHELL_WORK.to_owned())).to_vec();
+    let mut scripts =
+        ["migrate", "backup", "deploy", "train", "worker"].map(|name| (name, SHELL_WORK.to_owned())).to_vec();
     if line.contains("celery") {
         let Some(python) = tools::find_python(&["celery"])? else { return Ok(None) };
         fs::write(home.join("tasks.py"), "from celery import Celery\napp = Celery('tasks', broker='memory://')\n")?;
