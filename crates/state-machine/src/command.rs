@@ -15,10 +15,10 @@ pub use self::update_grant::*;
 use crate::codec::tail::{Tail as _, tail};
 use crate::{
     AccessEntry, Attempt, ChangeAccess, ChangeSetting, ClusterId, FencingToken, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
-    LEVEL_CHANGE_LIMITS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_LOCK_CALLS, LEVEL_PATTERN_STATES,
-    LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_RESEND_TRACKING,
-    LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit, Limits, LogTime,
-    PatternState, RedisMove, RedisSender, RequestId, SetRedisMove, Setting, text,
+    LEVEL_CANCELLED_WAITS, LEVEL_CHANGE_LIMITS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_LOCK_CALLS,
+    LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS,
+    LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaderStamp, LeaseId, Limit,
+    Limits, LogTime, PatternState, RedisMove, RedisSender, RequestId, SetRedisMove, Setting, text,
 };
 
 /// The payload of a normal log entry: a timestamp and a list of commands.
@@ -147,6 +147,8 @@ pub enum Operation {
     /// Gives up the holds of `Lock` calls that have broken off, unless they are repeated soon (M138). Issued by nodes,
     /// not by clients. At most [`crate::ABANDONED_HOLDS_MAX`].
     AbandonHolds(Vec<AbandonedHold>),
+    /// Ends waits for good, and never a grant (M150).
+    CancelWaits(CancelWaits),
 }
 
 impl Operation {
@@ -189,6 +191,7 @@ impl Operation {
             Self::RaiseTokens { .. } => LEVEL_RAISE_TOKENS,
             Self::ConditionalChangeAccess { .. } => LEVEL_ACCESS_VERSIONS,
             Self::AbandonHolds(_) => LEVEL_LOCK_CALLS,
+            Self::CancelWaits(_) => LEVEL_CANCELLED_WAITS,
         }
     }
 }
@@ -271,6 +274,16 @@ pub struct CancelAcquire {
     /// Whether to keep a grant whose dedicated lease has been renewed. A renewal shows that the holder has learned of
     /// the grant through another response and relies on it.
     pub unless_renewed: bool,
+}
+
+/// See [`Operation::CancelWaits`]. The node looks up the requests of an owner, so a delayed copy of the command cannot
+/// cancel a later request of that owner.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CancelWaits {
+    pub namespace: String,
+    pub name: String,
+    /// 1 to [`crate::CANCELLED_WAITS_MAX`] requests. Those that are not in the queue of the lock are skipped.
+    pub requests: Vec<RequestId>,
 }
 
 /// See [`Operation::AbandonAcquire`]. A node submits this when a call with a client-chosen request id was aborted, once

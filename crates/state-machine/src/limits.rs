@@ -112,7 +112,8 @@ pub const LEGACY_LARGE_ENTRY_EXPIRIES_MAX: usize = 16_384;
 /// Holders and waiters of a lock that an acquire checks for expiry. The rest are left to regular expiry.
 pub const EXPIRY_CHECKS_PER_LOCK_MAX: usize = 1_024;
 /// Work done by one entry in addition to its regular expiries: locks granted to waiters, and due grants and waits ended
-/// because a command encounters them. The rest is deferred to later entries. A single command may exceed this.
+/// because a command encounters them. The rest is deferred to later entries. A single command may exceed this. As many
+/// locks of waiters again can be adjusted to a changed limit (M147).
 pub const SIDE_EFFECTS_PER_ENTRY_MAX: usize = 4_096;
 /// Requests that a command examines in order to prune those that the client has a response for. The rest are removed at
 /// their deadlines.
@@ -149,7 +150,7 @@ pub const LOG_TIME_STEP_MS_MAX: u64 = 1_000;
 /// `RequestId` in lock.proto.
 pub const REQUEST_RETENTION_MS: u64 = CALL_MS_MAX + LOG_TIME_STEP_MS_MAX;
 /// How long a hold id is retained if it was released before its first request arrived, in ms of log time. That request
-/// has no deadline while it sits in a proxy or a kernel buffer.
+/// has no deadline while it sits in a proxy or a kernel buffer. The id of a cancelled wait is retained for as long.
 pub const EARLY_RELEASE_RETENTION_MS: u64 = 60 * 60 * 1_000;
 /// Once the request table is filled to its capacity divided by this number, hold ids that are released early are
 /// retained only for [`REQUEST_RETENTION_MS`], so that they cannot fill the table.
@@ -162,6 +163,18 @@ pub const EARLY_RELEASE_CAPACITY_DIVISOR: usize = 8;
 pub const UNSERVED_MS_MAX: u64 = 3_000;
 /// Maximum number of holds in one [`crate::Operation::AbandonHolds`].
 pub const ABANDONED_HOLDS_MAX: usize = 1_024;
+/// Maximum number of requests in one [`crate::Operation::CancelWaits`].
+pub const CANCELLED_WAITS_MAX: usize = 1_024;
+/// Priorities range from minus this number to this number. A queue position is a sum over the priorities in use.
+pub const PRIORITY_MAX: i32 = 1_000;
+/// A grant of more permits has no slots.
+pub const SLOTS_PER_GRANT_MAX: u32 = 256;
+/// Stored limits of semaphores in the cluster. A restore writes them in one log entry.
+pub const SEMAPHORES_MAX: usize = 2_000;
+/// Stored limits of semaphores in one namespace.
+pub const SEMAPHORES_PER_NAMESPACE_MAX: usize = 500;
+/// Excluded slots of one semaphore.
+pub const EXCLUDED_SLOTS_MAX: usize = 256;
 /// The highest format level that this build can apply.
 pub const LEVEL_MAX: u32 = 10;
 /// The lowest format level. A new cluster starts at the highest level that all its initial members support.
@@ -180,7 +193,8 @@ pub const LEVEL_MAX: u32 = 10;
 /// - Level 8: [`LEVEL_RAISE_TOKENS`] and [`LEVEL_FINISHED_MOVES`]
 /// - Level 9: [`LEVEL_ACCESS_VERSIONS`], [`LEVEL_METRICS_KEY`], [`LEVEL_DAPR_APP_IDS`] and
 ///   [`LEVEL_REPORTED_SUCCESS`]
-/// - Level 10: [`LEVEL_LOCK_CALLS`]
+/// - Level 10: [`LEVEL_LOCK_CALLS`], [`LEVEL_STORED_LIMITS`], [`LEVEL_SLOT_LISTS`], [`LEVEL_PRIORITIES`] and
+///   [`LEVEL_CANCELLED_WAITS`]
 pub const LEVEL_MIN: u32 = 1;
 /// The lowest format level at which a cluster serves clients. The levels below it exist only to replay old entries, and
 /// a cluster raises itself to this one (RULES.md, M73).
@@ -258,6 +272,14 @@ pub const LEVEL_ACCESS_VERSIONS: u32 = 9;
 /// From this level on, the state records which `Lock` call serves a hold, so that nodes can clean up after one that
 /// others may repeat. A token renews and ends only its own grant, and an unconfirmed grant expires without a trace.
 pub const LEVEL_LOCK_CALLS: u32 = 10;
+/// From this level on, the cluster can store the limit of a semaphore.
+pub const LEVEL_STORED_LIMITS: u32 = 10;
+/// From this level on, a grant of several permits has slots.
+pub const LEVEL_SLOT_LISTS: u32 = 10;
+/// From this level on, a request can have a priority.
+pub const LEVEL_PRIORITIES: u32 = 10;
+/// From this level on, a wait can be cancelled for good.
+pub const LEVEL_CANCELLED_WAITS: u32 = 10;
 /// The highest value to which a leader can raise the counters. It leaves 2^43 numbers below 2^53, up to which
 /// JavaScript and Lua represent integers exactly. The time-based counters reach it in 2241.
 pub const RAISED_COUNTER_MAX: u64 = (1 << 53) - (1 << 43);

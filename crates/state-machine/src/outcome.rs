@@ -51,6 +51,8 @@ pub enum Outcome {
     AccessChanged,
     /// Result of `UpdateGrant`.
     GrantUpdated(SetValueOutcome),
+    /// Result of `CancelWaits`: the number of its requests that are cancelled, by this command or an earlier one.
+    WaitsCancelled(u32),
 }
 
 /// An element of [`Outcome::LimitsChanged`], with the effective values for the namespace or the cluster.
@@ -91,9 +93,9 @@ pub struct GrantedLock {
     pub name: String,
     pub mode: Mode,
     pub token: FencingToken,
-    /// The slot number of a single permit (M108).
+    /// The slots of its permits, in ascending order, if it has any (M108).
     #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
-    pub slot: Option<u32>,
+    pub slots: Vec<u32>,
 }
 
 /// See [`Outcome::Queued`].
@@ -146,9 +148,9 @@ pub struct HolderView {
     /// are exchanged between nodes of different builds.
     #[serde(skip)]
     pub principal: String,
-    /// The slot number of a single permit. Always `None` in outcomes.
+    /// The slots of its permits. Always empty in outcomes.
     #[serde(skip)]
-    pub slot: Option<u32>,
+    pub slots: Vec<u32>,
     /// The minimum hold in ms, or 0. Always 0 in outcomes.
     #[serde(skip)]
     pub min_hold_ms: u64,
@@ -433,6 +435,20 @@ pub enum Rejection {
          repeat the change if it is still needed"
     )]
     OutdatedAccessVersion { named: u64, current: u64 },
+    /// The request was removed from the queue. This is final for all its attempts (M151).
+    #[error("the wait for {name} was cancelled{}", if by.is_empty() { String::new() } else { format!(" by {by}") })]
+    WaitCancelled {
+        /// The lock that the cancellation named.
+        name: String,
+        /// The name of the principal that cancelled it, or empty.
+        by: String,
+    },
+    /// A stored limit cannot be removed, because M4 would not hold (M144).
+    #[error(
+        "{name} is in use with the limits {lowest} and {highest}, so it needs its stored limit: repeat this once all \
+         its holders and waiters use the same limit"
+    )]
+    MixedPermitLimits { name: String, lowest: u32, highest: u32 },
 }
 
 /// Returns a human-readable description of when a cluster in its grace period will start granting locks.

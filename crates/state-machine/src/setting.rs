@@ -1,10 +1,10 @@
 //! Operator settings that must be the same on all nodes, and are therefore replicated (M112).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::{LEVEL_DAPR_APP_IDS, LEVEL_METRICS_KEY, LEVEL_SETTINGS};
+use crate::{LEVEL_DAPR_APP_IDS, LEVEL_METRICS_KEY, LEVEL_SETTINGS, LEVEL_STORED_LIMITS};
 
 /// The highest Redis database that can be mapped to a namespace.
 pub const REDIS_DATABASE_MAX: u32 = 255;
@@ -30,6 +30,25 @@ pub enum Setting {
     /// Dapr calls without an app id are rejected, unless the node has one configured. Only the first entry of a new
     /// cluster sets this, because the clients of an older cluster may hold locks under the id `default`.
     DaprAppIdRequired,
+    /// The limit of a semaphore (M144). Unlike the other settings, it is stored in a row of its own.
+    Semaphore { namespace: String, name: String, limit: StoredLimit },
+}
+
+/// See [`Setting::Semaphore`].
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StoredLimit {
+    /// The slots are numbered from 0 to one less than this.
+    pub slot_count: u32,
+    /// The slots that are out of service.
+    pub excluded: BTreeSet<u32>,
+}
+
+impl StoredLimit {
+    /// Returns the number of permits that can be granted.
+    #[must_use]
+    pub fn capacity(&self) -> u32 {
+        self.slot_count.saturating_sub(u32::try_from(self.excluded.len()).unwrap_or(u32::MAX))
+    }
 }
 
 impl Setting {
@@ -40,10 +59,11 @@ impl Setting {
             Self::RedisDatabase { .. } | Self::Tracked(_) | Self::RateLimit { .. } => LEVEL_SETTINGS,
             Self::MetricsKey(_) => LEVEL_METRICS_KEY,
             Self::DaprAppIdRequired => LEVEL_DAPR_APP_IDS,
+            Self::Semaphore { .. } => LEVEL_STORED_LIMITS,
         }
     }
 
-    /// Returns whether both settings configure the same database, pattern or principal.
+    /// Returns whether both settings configure the same database, pattern, principal or semaphore.
     #[must_use]
     pub fn has_same_subject(&self, other: &Self) -> bool {
         match (self, other) {
@@ -51,6 +71,9 @@ impl Setting {
             (Self::Tracked(a), Self::Tracked(b)) => a.namespace == b.namespace && a.pattern == b.pattern,
             (Self::RateLimit { principal: a, .. }, Self::RateLimit { principal: b, .. }) => a == b,
             (Self::MetricsKey(_), Self::MetricsKey(_)) | (Self::DaprAppIdRequired, Self::DaprAppIdRequired) => true,
+            (Self::Semaphore { namespace: a, name: x, .. }, Self::Semaphore { namespace: b, name: y, .. }) => {
+                (a, x) == (b, y)
+            }
             _ => false,
         }
     }
@@ -99,7 +122,7 @@ pub struct PatternState {
 /// See [`crate::Operation::ChangeSetting`]. Both changes are idempotent.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ChangeSetting {
-    /// Replaces a pattern or rate limit with the same subject.
+    /// Replaces a pattern, rate limit or semaphore with the same subject.
     Set(Setting),
     /// Removes the setting with the same subject. For a Redis database, the namespace must also match.
     Remove(Setting),

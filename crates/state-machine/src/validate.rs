@@ -9,8 +9,8 @@ use std::fmt::Display;
 
 use crate::{
     ACCESS_NAME_BYTES_MAX, ACCESS_PATTERNS_MAX, Acquire, HeldLock, LeaseRequest, Limits, LockRequest, Mode,
-    NAMESPACE_BYTES_MAX, OpenSession, RELEASES_MAX, RENEWALS_MAX, Rejection, Release, RenewLease, RequestId, Wait,
-    has_control_chars,
+    NAMESPACE_BYTES_MAX, OpenSession, PRIORITY_MAX, RELEASES_MAX, RENEWALS_MAX, Rejection, Release, RenewLease,
+    RequestId, Wait, has_control_chars,
 };
 
 pub(crate) fn invalid_field(field: impl Display, problem: impl Into<String>) -> Rejection {
@@ -74,7 +74,7 @@ pub(crate) fn check_principal(name: &str, namespaces: &[String]) -> Result<(), R
 
 /// Validates the name of a lock that may already be held. The length is not checked, because the limits may have been
 /// lowered since the lock was acquired.
-pub(crate) fn check_existing_lock(namespace: &str, name: &str) -> Result<(), Rejection> {
+pub fn check_existing_lock(namespace: &str, name: &str) -> Result<(), Rejection> {
     check_text("namespace", namespace, usize::MAX)?;
     check_text("name", name, usize::MAX)
 }
@@ -145,6 +145,10 @@ pub fn check_acquire(acquire: &Acquire, limits: &Limits) -> Result<(), Rejection
         return Err(invalid_field("lock_delay_ms", problem));
     }
     check_min_hold(acquire, limits)?;
+    if !(-PRIORITY_MAX..=PRIORITY_MAX).contains(&acquire.priority) {
+        let problem = format!("{} is not between -{PRIORITY_MAX} and {PRIORITY_MAX}", acquire.priority);
+        return Err(invalid_field("priority", problem));
+    }
     check_value(&acquire.value, limits)?;
     check_wait(acquire.wait, limits)
 }
@@ -171,7 +175,7 @@ fn check_locks(locks: &[LockRequest], limits: &Limits) -> Result<(), Rejection> 
             Mode::Permits { limit: 0, .. } => ("limit", "must be at least 1 with MODE_PERMITS".into()),
             Mode::Permits { permits: 0, .. } => ("permits", "must be at least 1 with MODE_PERMITS".into()),
             Mode::Permits { permits, limit } if permits > limit => {
-                ("permits", format!("{permits} is above the lock's limit of {limit}"))
+                ("permits", format!("{permits} is above this request's limit of {limit}"))
             }
             _ => continue,
         };
@@ -193,6 +197,9 @@ fn check_conversion(acquire: &Acquire) -> Result<(), Rejection> {
     if matches!(acquire.locks[0].mode, Mode::Permits { .. }) {
         let problem = "a conversion must be to MODE_SHARED or MODE_EXCLUSIVE; permits cannot be converted";
         return Err(invalid_field("locks[0].mode", problem));
+    }
+    if acquire.priority != 0 {
+        return Err(invalid_field("priority", "must be omitted in a conversion, which goes ahead of the whole queue"));
     }
     let inherited = [
         ("owner", acquire.owner.is_empty()),

@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Attempt, EndedOutcome, FencingToken, GrantOutcome, HolderView, LeaseId, LossReason, Mode, RequestId};
+use crate::{
+    Attempt, EndedOutcome, FencingToken, GrantOutcome, HolderView, LeaseId, LossReason, Mode, Rejection, RequestId,
+    StoredLimit,
+};
 
 /// A read-only view of a lock.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -19,12 +22,26 @@ pub struct LockView {
     pub waiters: Vec<WaiterView>,
     /// The total number of waiters. `waiters` may be truncated.
     pub waiter_count: usize,
+    /// Log time since the oldest waiter was queued, in ms, or 0. That need not be the first in the queue.
+    pub longest_wait_ms: u64,
     /// The remaining lock delay in ms of log time, or 0 if there is none.
     pub delay_left_ms: u64,
     /// The most recent loss of the lock.
     pub last_lost: Option<LossView>,
     /// The reservations, starting with the one that ends first. Truncated like `holders`.
     pub reservations: Vec<ReservationView>,
+    /// Set if the cluster stores a limit for the lock.
+    pub semaphore: Option<SemaphoreView>,
+}
+
+/// A stored limit, and its use (M144).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SemaphoreView {
+    pub limit: StoredLimit,
+    /// The permits of the holders and reservations. After the pool has shrunk, this can exceed its capacity.
+    pub used_permits: u64,
+    /// The lowest [`LISTED_MAX`](crate::LISTED_MAX) slots that are still in use, although they are out of service.
+    pub draining_slots: Vec<u32>,
 }
 
 /// The remainder of the minimum hold of a grant that has ended (M105).
@@ -34,7 +51,7 @@ pub struct ReservationView {
     pub token: FencingToken,
     pub owner: String,
     pub mode: Mode,
-    pub slot: Option<u32>,
+    pub slots: Vec<u32>,
     /// The remaining time in ms of log time, at least 1.
     pub left_ms: u64,
 }
@@ -55,6 +72,7 @@ impl LockView {
         for waiter in &mut self.waiters {
             (waiter.waited_ms, waiter.left_ms) = (waiter.waited_ms + ms, waiter.left_ms.saturating_sub(ms));
         }
+        self.longest_wait_ms += if self.waiter_count > 0 { ms } else { 0 };
         self.delay_left_ms = delay_left_after(self.delay_left_ms, ms);
         for reservation in &mut self.reservations {
             reservation.left_ms = delay_left_after(reservation.left_ms, ms);
@@ -178,6 +196,9 @@ pub struct WaiterView {
     pub metadata: String,
     /// The token of the grant being converted, if any.
     pub converted_token: Option<FencingToken>,
+    pub priority: i32,
+    /// Whether it requests more permits than a stored limit allows, so that others pass it (M146).
+    pub is_oversized: bool,
 }
 
 /// A read-only view of a session.
@@ -274,6 +295,8 @@ pub enum RequestView {
         attempt: Attempt,
         outcome: EndedOutcome,
     },
+    /// The request's wait was cancelled for good, and every attempt gets this rejection.
+    Cancelled(Rejection),
 }
 
 /// The number of rows in the main tables.

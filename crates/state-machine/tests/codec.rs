@@ -129,7 +129,7 @@ fn sample_operations() -> Vec<Operation> {
 }
 
 /// Returns operations with the encoding that FORMAT.md specifies.
-fn golden_operations() -> [(Operation, &'static [u8]); 21] {
+fn golden_operations() -> [(Operation, &'static [u8]); 23] {
     let update = |change, latch| {
         let (namespace, name, token) = ("n".into(), "a".into(), FencingToken(7));
         Operation::UpdateGrant(Box::new(UpdateGrant { namespace, name, token, version: 4, change, latch }))
@@ -174,6 +174,18 @@ fn golden_operations() -> [(Operation, &'static [u8]); 21] {
         (
             Operation::AbandonHolds([Some(call_id), None].map(|call| AbandonedHold { request, call }).to_vec()),
             b"\x1d\x02\x04\x05\x01\x08\x04\x05\x00",
+        ),
+        (
+            Operation::CancelWaits(CancelWaits { namespace: "n".into(), name: "a".into(), requests: vec![request] }),
+            b"\x1e\x01n\x01a\x01\x04\x05",
+        ),
+        (
+            set(Setting::Semaphore {
+                namespace: "n".into(),
+                name: "a".into(),
+                limit: StoredLimit { slot_count: 4, excluded: [2].into() },
+            }),
+            b"\x18\x00\x05\x01n\x01a\x04\x01\x02",
         ),
         (update(keep, None), b"\x16\x01n\x01a\x07\x04\x00\x05\x01v\x01\x06\x00"),
         (update(GrantChange::Release, Some(latch)), b"\x16\x01n\x01a\x07\x04\x01\x01\x01l\x03\x09"),

@@ -54,6 +54,7 @@ fn may_hide_earlier_effect(outcome: &Outcome) -> bool {
         | Outcome::Done
         | Outcome::SessionOpened(_)
         | Outcome::LimitsChanged(_)
+        | Outcome::WaitsCancelled(_)
         | Outcome::AccessChanged => false,
     }
 }
@@ -69,8 +70,11 @@ fn rules_out_earlier_effect(rejection: &Rejection) -> bool {
         | Rejection::NotBootstrapped
         | Rejection::WrongToken { .. }
         | Rejection::BodyMismatch
-        // The session or grant has ended, or a later attempt has superseded this one.
+        // The session, wait or grant has ended, or a later attempt has superseded this one.
         | Rejection::NoSession { .. }
+        | Rejection::WaitCancelled { .. }
+        // The limit is still stored.
+        | Rejection::MixedPermitLimits { .. }
         | Rejection::NotHeld { .. }
         | Rejection::Superseded { .. } => true,
         // Time, access rights, limits and the format level can change between two attempts.

@@ -107,7 +107,7 @@ impl Backup {
             replaced_clusters: state.replaced_clusters().to_vec(),
             principals: saved.map(|entry| AccessEntry { created_at: LogTime(0), ..entry.clone() }).collect(),
             access_required: state.is_token_required(),
-            settings: state.settings().to_vec(),
+            settings: state.all_settings().collect(),
             pattern_states: state.pattern_states(),
             redis_moves: state.redis_moves().to_vec(),
         })
@@ -213,9 +213,11 @@ mod tests {
     }
 
     #[test]
-    fn backup_keeps_the_settings_of_nodes() {
+    fn backup_keeps_the_settings_of_nodes_and_semaphores() {
         let mut backup = sample_backup();
-        backup.settings.extend([Setting::MetricsKey([7; 32]), Setting::DaprAppIdRequired]);
+        let limit = leasehold_state_machine::StoredLimit { slot_count: 8, excluded: [2, 5].into() };
+        let semaphore = Setting::Semaphore { namespace: "ml".into(), name: "gpus".into(), limit };
+        backup.settings.extend([Setting::MetricsKey([7; 32]), Setting::DaprAppIdRequired, semaphore]);
         let text = backup.to_text();
         assert!(text.contains("format = 4"), "{text}");
         assert_eq!(Backup::parse(&text), Ok(backup));

@@ -3,13 +3,14 @@
 //! Nodes of older builds reject extension fields. An outcome has them only at a format level that all nodes support.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::DecodeError;
 use super::tail::{self, tail};
-use crate::{LEVEL_MIN_HOLD, LEVEL_PERMIT_SLOTS, Outcome};
+use crate::{LEVEL_MIN_HOLD, LEVEL_PERMIT_SLOTS, LEVEL_SLOT_LISTS, Outcome};
 
 #[derive(Serialize, Deserialize)]
 struct EncodedOutcome<'a> {
@@ -17,38 +18,51 @@ struct EncodedOutcome<'a> {
     /// The minimum hold of a grant, or its remainder for a denied try-lock.
     #[serde(skip)]
     min_hold_ms: u64,
-    /// One element per granted lock, or empty if none has a slot.
+    /// One element per granted lock, or empty if none has exactly one slot.
     #[serde(skip)]
-    slots: Vec<Option<u32>>,
+    single_slots: Vec<Option<u32>>,
+    /// By the index of the granted lock, for those that have several slots.
+    #[serde(skip)]
+    slot_lists: BTreeMap<usize, Vec<u32>>,
 }
 
 tail!(EncodedOutcome<'_> {
     1 => min_hold_ms since LEVEL_MIN_HOLD,
-    2 => slots since LEVEL_PERMIT_SLOTS,
+    2 => single_slots since LEVEL_PERMIT_SLOTS,
+    3 => slot_lists since LEVEL_SLOT_LISTS,
 });
 
 #[must_use]
 pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
-    let (min_hold_ms, slots) = match outcome {
-        Outcome::Granted(granted) if granted.grants.iter().any(|lock| lock.slot.is_some()) => {
-            (granted.min_hold_ms, granted.grants.iter().map(|lock| lock.slot).collect())
-        }
-        Outcome::Granted(granted) => (granted.min_hold_ms, Vec::new()),
-        Outcome::Held(held) => (held.min_hold_left_ms, Vec::new()),
-        _ => (0, Vec::new()),
+    let (min_hold_ms, grants) = match outcome {
+        Outcome::Granted(granted) => (granted.min_hold_ms, &*granted.grants),
+        Outcome::Held(held) => (held.min_hold_left_ms, &[][..]),
+        _ => (0, &[][..]),
     };
-    tail::encode(&EncodedOutcome { outcome: Cow::Borrowed(outcome), min_hold_ms, slots })
+    let (mut single_slots, mut slot_lists) = (Vec::new(), BTreeMap::new());
+    for (index, lock) in grants.iter().enumerate() {
+        match lock.slots[..] {
+            [] => {}
+            [slot] => {
+                single_slots.resize(grants.len(), None);
+                single_slots[index] = Some(slot);
+            }
+            _ => drop(slot_lists.insert(index, lock.slots.clone())),
+        }
+    }
+    tail::encode(&EncodedOutcome { outcome: Cow::Borrowed(outcome), min_hold_ms, single_slots, slot_lists })
 }
 
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
-    let EncodedOutcome { outcome, min_hold_ms, slots } = tail::decode(bytes)?;
+    let EncodedOutcome { outcome, min_hold_ms, single_slots, mut slot_lists } = tail::decode(bytes)?;
     let mut outcome = outcome.into_owned();
     match &mut outcome {
         Outcome::Granted(granted) => {
             granted.min_hold_ms = min_hold_ms;
-            if !slots.is_empty() {
-                for (lock, slot) in Arc::make_mut(&mut granted.grants).iter_mut().zip(slots) {
-                    lock.slot = slot;
+            if !single_slots.is_empty() || !slot_lists.is_empty() {
+                for (index, lock) in Arc::make_mut(&mut granted.grants).iter_mut().enumerate() {
+                    lock.slots = slot_lists.remove(&index).unwrap_or_default();
+                    lock.slots.extend(single_slots.get(index).copied().flatten());
                 }
             }
         }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::codec::tail::tail;
-use crate::{Attempt, FencingToken, LEVEL_HOLDS, LEVEL_MIN_HOLD, LeaseId, RequestId, text};
+use crate::{Attempt, FencingToken, LEVEL_HOLDS, LEVEL_MIN_HOLD, LEVEL_PRIORITIES, LeaseId, RequestId, text};
 
 /// See [`crate::Operation::Acquire`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,9 +49,15 @@ pub struct Acquire {
     /// The time after the grant for which each lock stays unavailable even if the grant ends, in ms of log time (M104).
     #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
     pub min_hold_ms: u64,
+    /// The request goes ahead of all waiters with a lower priority (M148).
+    #[serde(default, with = "crate::codec::tail::text_only", skip_serializing_if = "crate::codec::tail::is_default")]
+    pub priority: i32,
 }
 
-tail!(Acquire { 1 => min_hold_ms since LEVEL_MIN_HOLD, });
+tail!(Acquire {
+    1 => min_hold_ms since LEVEL_MIN_HOLD,
+    2 => priority since LEVEL_PRIORITIES,
+});
 
 /// The first attempt of a try-lock, without an id, locks or options. Tests start from it, so that a new field does not
 /// affect them.
@@ -71,6 +77,7 @@ impl Default for Acquire {
             lock_delay_ms: 0,
             value: Bytes::new(),
             min_hold_ms: 0,
+            priority: 0,
         }
     }
 }
@@ -110,6 +117,7 @@ pub enum Mode {
         /// The number of permits, from 1 to `limit`.
         permits: u32,
         /// Must be the same for all requests that hold or wait for permits of the lock. The first request sets it.
+        /// It does not count while the cluster stores a limit for the lock (M144).
         limit: u32,
     },
 }

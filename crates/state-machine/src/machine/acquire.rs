@@ -39,6 +39,7 @@ impl StateMachine {
     fn handle_resend(&mut self, acquire: &Acquire, existing: &Request) -> Result<Option<Outcome>, Rejection> {
         let id = acquire.request;
         let is_later_attempt = acquire.attempt > existing.attempt;
+        self.check_not_cancelled(id, existing)?;
         if let RequestState::Ended { reason: LossReason::Cancelled, token, .. } = existing.state {
             if is_later_attempt {
                 return Ok(None);
@@ -141,9 +142,8 @@ impl StateMachine {
         if let Some(rejection) = self.permit_limit_conflict(&requested) {
             return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Rejected(rejection));
         }
-        let is_grantable = requested.iter().all(|requested| {
-            self.tables.locks().get(&requested.lock).is_none_or(|lock| lock.admits_new_request(requested.mode))
-        });
+        let is_grantable =
+            requested.iter().all(|requested| self.tables.admits_new_request(requested, acquire.priority));
         if !is_grantable && acquire.wait == Wait::Try {
             return Ok(self.deny_try_lock(acquire, &requested, body_hash));
         }
@@ -151,6 +151,10 @@ impl StateMachine {
             return self.record_rejection(acquire, Some(body_hash), RecordedRejection::Rejected(rejection));
         }
         let claim = self.build_claim(acquire, requested);
+        // Overtaking grants no waiter anything, but changes which of them each lock blocks.
+        for overtaken in self.tables.overtaken_locks(&claim) {
+            self.freed_locks.insert(overtaken.lock.clone());
+        }
         if is_grantable {
             let granted = self.grant_locks(claim, acquire.attempt, Some(body_hash), None);
             self.add_grants_to_history(&granted, 0);

@@ -48,9 +48,11 @@ impl StateMachine {
         self.deadlock_steps_left = DEADLOCK_STEPS_PER_ENTRY_MAX;
         self.holder_list_bytes_left = HOLDER_LIST_BYTES_PER_ENTRY_MAX;
         self.side_effects_left = self.bounds.side_effects_per_entry_max;
+        self.adjustments_left = self.bounds.side_effects_per_entry_max;
         self.raise_counters_if_first(&batch.commands);
         self.set_wall_clock_if_last(&batch.commands);
         self.expire_due_items(&batch.commands);
+        self.continue_adjustments();
         self.grant_freed_locks();
         // Most commands cause one or two events.
         self.events.reserve(2 * batch.commands.len());
@@ -104,6 +106,7 @@ impl StateMachine {
             Operation::Hold(hold) => self.apply_hold(hold),
             Operation::EndHold(end) => self.with_exit_status(end.exit_status, |this| this.end_hold(end)),
             Operation::AbandonHolds(holds) => self.abandon_holds(holds),
+            Operation::CancelWaits(cancel) => self.cancel_waits(cancel),
             Operation::RaiseCounters(raise) => Ok(self.raise_counters(*raise)),
             Operation::RaiseTokens { minimum } => Ok(self.raise_tokens(*minimum)),
             Operation::ShortenGracePeriod(shorten) => Ok(self.shorten_grace_period(shorten.until)),

@@ -5,12 +5,13 @@
 //! nor required, authorization costs a single branch per command.
 
 use super::state::{ClientIdentity, StateMachine};
-use crate::tables::keys::WaiterId;
+use crate::tables::keys::{LockKey, WaiterId};
 use crate::tables::owners::{PrincipalId, SECRET_PRINCIPAL_ID};
 use crate::tables::rows::{HOLD_ACTOR_SCOPE, RequestState};
 use crate::{
-    ChangeLimits, ChangeSetting, Command, DenialReason, FencingToken, LEVEL_ACCESS, LEVEL_PATTERN_STATES, LeaseId,
-    LeaseRequest, Operation, Principal, RELEASES_MAX, Rejection, RequestId, Role, Setting,
+    CANCELLED_WAITS_MAX, CancelWaits, ChangeLimits, ChangeSetting, Command, DenialReason, FencingToken, LEVEL_ACCESS,
+    LEVEL_PATTERN_STATES, LeaseId, LeaseRequest, Operation, Principal, RELEASES_MAX, Rejection, RequestId, Role,
+    Setting,
 };
 
 /// The result of an authorization check.
@@ -122,9 +123,14 @@ impl StateMachine {
             Operation::ChangeSetting(
                 ChangeSetting::Set(Setting::Tracked(pattern)) | ChangeSetting::Remove(Setting::Tracked(pattern)),
             ) if self.level() >= LEVEL_PATTERN_STATES => self.check_role(identity, Role::Admin, &pattern.namespace),
+            Operation::ChangeSetting(
+                ChangeSetting::Set(Setting::Semaphore { namespace, .. })
+                | ChangeSetting::Remove(Setting::Semaphore { namespace, .. }),
+            ) => self.check_role(identity, Role::Admin, namespace),
             Operation::ChangeSetting(_) => self.check_role(identity, Role::Admin, "*"),
             Operation::SetRedisMove(change) => self.check_role(identity, Role::Admin, &change.record.namespace),
             Operation::CancelAcquire(cancel) => self.check_cancel(identity, cancel.request),
+            Operation::CancelWaits(cancel) => self.check_cancel_waits(identity, cancel),
             Operation::Hold(hold) => self.check_role(identity, Role::Use, &hold.acquire.namespace),
             Operation::EndHold(end) => self.check_cancel(identity, end.request),
             Operation::ForceRelease(force) => self.check_role(identity, Role::Admin, &force.namespace),
@@ -240,6 +246,21 @@ impl StateMachine {
         // Even the cancel of an unknown request leaves a tombstone in the request table, so require permission to
         // acquire.
         self.check_may_acquire_any(principal_id)
+    }
+
+    fn check_cancel_waits(&self, identity: ClientIdentity, cancel: &CancelWaits) -> Decision {
+        self.check_role(identity, Role::Use, &cancel.namespace)?;
+        let lock = LockKey::new(&cancel.namespace, &cancel.name);
+        // A command with more requests fails validation anyway.
+        let requests = cancel.requests.iter().take(CANCELLED_WAITS_MAX);
+        let mut waiters = requests.filter_map(|request| self.tables.waiter_in_queue(*request, &lock));
+        waiters.try_for_each(|waiter| self.check_waiter_owner(identity, waiter))
+    }
+
+    /// Checks that the client may cancel the wait of a queued request for good.
+    pub(super) fn check_waiter_owner(&self, identity: ClientIdentity, waiter: WaiterId) -> Decision {
+        let namespace = &self.tables.waiters().get(&waiter).expect("the waiter is queued").claim.namespace;
+        self.check_owner(identity, self.tables.owners().waiter_owner(waiter), namespace, OwnerAction::Modify)
     }
 
     /// Checks that a principal may acquire locks in at least one namespace.

@@ -5,7 +5,7 @@
 //! whether all nodes have joined.
 
 use super::state::StateMachine;
-use crate::{BootstrapCluster, LEVEL_MIN, LogTime, Outcome, Rejection, ReplacedCluster, RestoreCluster};
+use crate::{BootstrapCluster, LEVEL_MIN, LogTime, Outcome, Rejection, ReplacedCluster, RestoreCluster, Setting};
 
 impl StateMachine {
     /// Bootstraps the cluster. Only the first command takes effect; later ones return the same outcome.
@@ -35,7 +35,10 @@ impl StateMachine {
             tables.set_restore_record(tables.now().plus_ms(command.grace_period_ms), command.replaced_clusters.clone());
             for setting in &command.settings {
                 // As with principals, an invalid item must not prevent the restore.
-                let _skipped = self.add_setting(setting, false);
+                let _skipped = match setting {
+                    Setting::Semaphore { namespace, name, limit } => self.set_stored_limit(namespace, name, limit),
+                    _ => self.add_setting(setting, false),
+                };
             }
             self.restore_pattern_states(&command.pattern_states);
             self.restore_redis_moves(&command.redis_moves);

@@ -30,6 +30,10 @@ impl StateMachine {
             self.update_low_water_mark(id.client, 0);
             return Ok(Outcome::Cancelled(CancelOutcome::NotFound));
         };
+        // A tombstone in its place would let the next attempt queue again.
+        if existing.state.cancellation().is_some() {
+            return Ok(Outcome::Cancelled(CancelOutcome::NotFound));
+        }
         if cancel.attempt < existing.attempt {
             return Ok(Outcome::Cancelled(CancelOutcome::Superseded));
         }

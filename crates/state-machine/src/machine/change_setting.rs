@@ -12,6 +12,19 @@ use crate::{
 
 impl StateMachine {
     pub(super) fn change_setting(&mut self, change: &ChangeSetting) -> Result<Outcome, Rejection> {
+        match change {
+            ChangeSetting::Set(Setting::Semaphore { namespace, name, limit }) => {
+                self.set_stored_limit(namespace, name, limit)?
+            }
+            ChangeSetting::Remove(Setting::Semaphore { namespace, name, .. }) => {
+                self.unset_stored_limit(namespace, name)?
+            }
+            _ => self.change_header_setting(change)?,
+        }
+        Ok(Outcome::Done)
+    }
+
+    fn change_header_setting(&mut self, change: &ChangeSetting) -> Result<(), Rejection> {
         let is_delegated = !self.is_sender_cluster_admin();
         if is_delegated {
             self.check_delegated_change(change)?;
@@ -26,7 +39,7 @@ impl StateMachine {
             ChangeSetting::Remove(setting) => self.remove_setting(setting)?,
         }
         self.keep_confidential(change, &exposed);
-        Ok(Outcome::Done)
+        Ok(())
     }
 
     pub(super) fn add_setting(&mut self, setting: &Setting, is_delegated: bool) -> Result<(), Rejection> {
@@ -70,6 +83,7 @@ impl StateMachine {
                 ("rate_limits_max", RATE_LIMITS_MAX)
             }
             Setting::MetricsKey(_) | Setting::DaprAppIdRequired => return Ok(()),
+            Setting::Semaphore { .. } => unreachable!("a semaphore has its own row"),
         };
         let count = self.settings().iter().filter(|other| discriminant(*other) == discriminant(setting)).count();
         if previous.is_none() && count >= max { Err(validate::limit_reached(limit, max as u64)) } else { Ok(()) }
@@ -147,7 +161,12 @@ impl StateMachine {
         self.settings().iter().rev().any(|setting| *setting == Setting::DaprAppIdRequired)
     }
 
-    /// Returns all settings, sorted.
+    /// Returns all settings, including the semaphores, sorted.
+    pub fn all_settings(&self) -> impl Iterator<Item = Setting> {
+        self.settings().iter().cloned().chain(self.semaphore_settings())
+    }
+
+    /// Returns all settings but the semaphores, sorted.
     #[must_use]
     pub fn settings(&self) -> &[Setting] {
         &self.tables.header().settings

@@ -42,6 +42,7 @@ impl StateMachine {
             is_shared: is_worth_sharing && self.level() >= LEVEL_SHARED_DETAILS,
             min_hold_ms: acquire.min_hold_ms,
             update_id: 0,
+            slot_list: Vec::new(),
         };
         Claim {
             request: acquire.request,
@@ -50,6 +51,7 @@ impl StateMachine {
             lease: acquire.lease,
             owner: owner.unwrap_or_else(|| self.tables.intern_owner(&acquire.owner)),
             details: details.into(),
+            priority: acquire.priority,
         }
     }
 

@@ -4,12 +4,13 @@
 //! holder of its locks, and every waiter ahead of it, whose mode is incompatible with its own. All other obstacles
 //! clear without intervention. Permit holders that block a request only collectively add no edge, because any one of
 //! them may free enough permits. Requests and grants without an actor are ignored, as are sessions that are due, since
-//! their locks are about to be freed.
+//! their locks are about to be freed. So are oversized waiters, which wait for an operator and block nobody.
 //!
 //! Only a new wait can close a cycle, and that cycle passes through the wait's actor. A grant from the queue leaves the
-//! graph unchanged, and an immediate grant blocks no waiter. An upgrade goes ahead of all waiters on its lock, so they
-//! all wait for it from then on. If the upgrade is granted immediately, its actor is not waiting and so cannot be in a
-//! cycle.
+//! graph unchanged. An upgrade goes ahead of all waiters on its lock, and any other request ahead of those with a lower
+//! priority. They wait for it from then on, so it can close a cycle even if its actor holds nothing. For example, A
+//! holds `x` and waits for `y`, and B requests both with a higher priority. If such a request is granted immediately,
+//! its actor is not waiting and so cannot be in a cycle.
 //!
 //! This reasoning assumes that an actor waits for one thing at a time, as tasks do. If an actor is granted an upgrade
 //! immediately while another of its requests is waiting, it can enter a cycle undetected. The cycle is then reported to
@@ -18,7 +19,7 @@
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::tables::keys::{LockKey, WaiterId};
+use crate::tables::keys::{LockKey, QueueKey, WaiterId};
 use crate::tables::rows::{Claim, Grant, HOLD_ACTOR_SCOPE, RequestedLock, Waiter};
 use crate::tables::schema::{Actor, Tables};
 use crate::{
@@ -50,6 +51,9 @@ struct CycleSearch<'a> {
     root: ActorRef<'a>,
     /// For an upgrade, the lock whose queue it would jump.
     upgraded_lock: Option<&'a LockKey>,
+    /// For any other request, the locks on which it would go ahead of a waiter.
+    overtaken_locks: Vec<&'a RequestedLock>,
+    priority: i32,
     visited: BTreeMap<ActorRef<'a>, VisitedActor<'a>>,
     frontier: VecDeque<ActorRef<'a>>,
     /// The maximum number of locks, holders and waiters to examine.
@@ -63,13 +67,18 @@ impl Tables {
     /// still examine.
     pub(super) fn find_deadlock(&self, claim: &Claim, steps_left: &mut usize) -> Option<Deadlock> {
         let root = self.actor_ref_of(claim)?;
-        if claim.converted_token().is_none() && !self.may_have_waiters(root, claim) {
+        let is_upgrade = claim.converted_token().is_some();
+        let overtaken_locks: Vec<_> = self.overtaken_locks(claim).filter(|_| !is_upgrade).collect();
+        let may_block_others = is_upgrade || !overtaken_locks.is_empty() || self.may_have_waiters(root, claim);
+        if !may_block_others || self.is_oversized(WaiterId(self.header().next_waiter), claim) {
             return None;
         }
         let mut search = CycleSearch {
             tables: self,
             root,
             upgraded_lock: claim.converted_token().map(|_| &claim.locks[0].lock),
+            overtaken_locks,
+            priority: claim.priority,
             visited: BTreeMap::new(),
             frontier: VecDeque::new(),
             steps_max: DEADLOCK_STEPS_PER_SEARCH_MAX.min(*steps_left).max(DEADLOCK_STEPS_PER_SEARCH_MIN),
@@ -120,7 +129,8 @@ impl<'a> CycleSearch<'a> {
             let actor_key: Actor = (actor.0, actor.1.into());
             let waits = tables.actors().get(&actor_key).map(|found| &found.waits).into_iter().flatten();
             for waiter in waits {
-                let Some(found) = tables.live_waiter(*waiter) else { continue };
+                let found = tables.live_waiter(*waiter).filter(|found| !tables.is_oversized(*waiter, &found.claim));
+                let Some(found) = found else { continue };
                 if let Some(last) = self.expand_wait(actor, &found.claim, Some(*waiter), depth) {
                     return Some(self.build_cycle(actor, last));
                 }
@@ -144,17 +154,16 @@ impl<'a> CycleSearch<'a> {
             self.step_count += 1;
             let Some(lock) = tables.locks().get(key) else { continue };
             let edge = (claim, key);
-            if waiter.is_some() && self.upgraded_lock == Some(key) {
+            let (converted_token, mode) = (claim.converted_token(), &lock.effective_mode(*mode));
+            if waiter.is_some() && (self.upgraded_lock == Some(key) || self.would_overtake(claim, key, *mode)) {
                 return Some(edge);
             }
-            let converted_token = claim.converted_token();
             let holders = lock.holders().iter().filter(|token| Some(**token) != converted_token);
             let holders = holders.map(|token| tables.blocking_holder_actor(*token, *mode));
-            // A request that is not yet queued goes at the back of the queue, or at the front if it is an upgrade.
             let ahead: Box<dyn Iterator<Item = (WaiterId, Mode)>> = match waiter {
-                Some(waiter) => Box::new(lock.waiters_ahead_of(waiter)),
+                Some(waiter) => Box::new(lock.waiters_ahead_of(claim.queue_key(waiter))),
                 None if converted_token.is_some() => Box::new(std::iter::empty()),
-                None => Box::new(lock.waiters()),
+                None => Box::new(lock.waiters_ahead_of(QueueKey::of_new_request(claim.priority))),
             };
             // If the new request is a hold, ignore an earlier wait of the same actor. The actor must have abandoned
             // that wait, and the new request is the only sign of it.
@@ -182,6 +191,12 @@ impl<'a> CycleSearch<'a> {
             }
         }
         None
+    }
+
+    /// Returns whether the new request would go ahead of a queued one on `lock`, and block it there.
+    fn would_overtake(&self, queued: &Claim, lock: &LockKey, mode: Mode) -> bool {
+        let blocks = |new: &&RequestedLock| new.lock == *lock && !new.mode.is_compatible_with(mode);
+        queued.priority < self.priority && queued.converted_token().is_none() && self.overtaken_locks.iter().any(blocks)
     }
 
     /// Builds the cycle from the root to `end`, whose edge `last` closes it.

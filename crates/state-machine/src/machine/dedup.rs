@@ -17,7 +17,10 @@ use crate::containers::slab::SlotId;
 use crate::tables::change_tracker::BodyHash;
 use crate::tables::rows::{Grant, Request, RequestState};
 use crate::validate::limit_reached;
-use crate::{Acquire, Attempt, FencingToken, LeaseId, LogTime, LossReason, REQUEST_RETENTION_MS, Rejection, RequestId};
+use crate::{
+    Acquire, Attempt, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, FencingToken, LeaseId, LogTime,
+    LossReason, REQUEST_RETENTION_MS, Rejection, RequestId,
+};
 
 /// The maximum number of request counters that `prune_requests` looks up one by one. A client usually advances its
 /// low-water mark by one. Larger ranges are pruned by iterating over the recorded requests.
@@ -26,6 +29,16 @@ const POINT_LOOKUPS_MAX: u64 = 4;
 impl StateMachine {
     pub(super) fn retention_deadline(&self) -> LogTime {
         self.now().plus_ms(REQUEST_RETENTION_MS)
+    }
+
+    /// Returns how long to retain the record of a request whose client has not learned of its end: a hold that was
+    /// released before any of its acquires arrived (M97), or a cancelled wait (M151).
+    pub(super) fn long_retention_deadline(&self, id: RequestId) -> LogTime {
+        if self.tables.requests().len() < self.bounds.requests_max / EARLY_RELEASE_CAPACITY_DIVISOR {
+            return self.now().plus_ms(EARLY_RELEASE_RETENTION_MS);
+        }
+        let current_deadline = self.tables.requests().get(&id).and_then(Request::retention_deadline);
+        current_deadline.unwrap_or(LogTime(0)).max(self.retention_deadline())
     }
 
     /// Rejects a new request id if there is no capacity left to record it.

@@ -59,7 +59,9 @@ impl StateMachine {
         let Wait::For { wait_ms } = acquire.wait else { return None };
         let has_waiters = |key| self.tables.locks().get(key).is_some_and(|lock| lock.waiter_count() > 0);
         let is_behind_waiter = match self.request_status(acquire.request) {
-            RequestView::Unknown => requested_locks(acquire).iter().any(|requested| has_waiters(&requested.lock)),
+            RequestView::Unknown | RequestView::Cancelled(_) => {
+                requested_locks(acquire).iter().any(|requested| has_waiters(&requested.lock))
+            }
             RequestView::Waiting { .. } => {
                 let waiter = self.tables.waiters().get(&self.tables.requests().waiter_of(&acquire.request)?)?;
                 if self.is_on_schedule(waiter.deadline, wait_ms, steady_since) {

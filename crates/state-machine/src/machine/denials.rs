@@ -114,6 +114,7 @@ impl StateMachine {
                 renew.leases.first().map_or((None, None), |renewal| self.lease_target(renewal.lease))
             }
             Operation::CancelAcquire(cancel) => self.request_target(cancel.request),
+            Operation::CancelWaits(cancel) => (Some(&*cancel.namespace), Some(&*cancel.name)),
             Operation::EndHold(end) => self.request_target(end.request),
             _ => (None, None),
         };

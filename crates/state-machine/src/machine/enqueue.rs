@@ -32,8 +32,8 @@ impl StateMachine {
         let Wait::For { wait_ms } = acquire.wait else { unreachable!("a try-lock never queues") };
         let queued_at = self.now();
         let deadline = queued_at.plus_ms(wait_ms);
-        let ahead = if claim.converted_token().is_some() { 0 } else { self.longest_queue_len(&claim.locks) };
         let id = WaiterId(self.tables.header().next_waiter);
+        let ahead = if claim.converted_token().is_some() { 0 } else { self.count_ahead(id, &claim) };
         self.tables.header_mut().next_waiter += 1;
         let waiter = Waiter { claim, queued_at, deadline, serving_node: None, dirty_state: DirtyState::default() };
         self.tables.insert_waiter(id, waiter);

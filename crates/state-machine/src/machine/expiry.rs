@@ -158,6 +158,10 @@ impl StateMachine {
     /// Like [`Self::earliest_deadline`], but as if deduplication records were retained `delay_ms` longer.
     #[must_use]
     pub fn earliest_deadline_with_record_delay(&self, delay_ms: u64) -> Option<LogTime> {
+        if !self.tables.adjusting_semaphores().is_empty() {
+            // The next entry has work to do (M147).
+            return Some(LogTime(0));
+        }
         let earliest = self.tables.deadlines().earliest_with_record_delay(delay_ms);
         earliest.into_iter().chain(self.grace_period_end().filter(|until| self.now() <= *until)).min()
     }

@@ -7,11 +7,10 @@ use crate::containers::slab::SlotId;
 use crate::tables::change_tracker::{BodyHash, DirtyState};
 use crate::tables::owners::PrincipalId;
 use crate::tables::permit_slots::PermitSlot;
-use crate::tables::queue::Lock;
 use crate::tables::rows::{Claim, Grant, GrantSlots, Lease, RenewalState, Request, RequestState, RequestedLock};
 use crate::{
     Attempt, EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_CONFIRMED_MIN_HOLD, LEVEL_HOLD_SEND_ORDER,
-    LEVEL_PERMIT_SLOTS, LeaseId, LeaseRequest, LogTime, LossReason, Mode, RequestId,
+    LeaseId, LeaseRequest, LogTime, LossReason, RequestId,
 };
 
 /// The wait that a grant ends.
@@ -70,35 +69,30 @@ impl StateMachine {
         let tokens = (first.0..).map(FencingToken);
         let lock = |(token, requested): (_, &RequestedLock)| {
             let name = requested.lock.name().to_owned();
-            GrantedLock { name, mode: requested.mode, token, slot: self.next_slot(requested).map(PermitSlot::number) }
+            GrantedLock { name, mode: requested.mode, token, slots: self.next_slots(requested) }
         };
-        let grants = tokens.clone().zip(&claim.locks).map(lock).collect();
-        for (token, requested) in tokens.zip(claim.locks) {
-            let grant = Grant {
+        let grants: Arc<[GrantedLock]> = tokens.zip(&claim.locks).map(lock).collect();
+        for (granted, requested) in grants.iter().zip(claim.locks) {
+            let mut grant = Grant {
                 slots: GrantSlots { lease, request, ..GrantSlots::default() },
                 mode: requested.mode,
-                permit_slot: self.next_slot(&requested),
+                permit_slot: None,
                 granted_at: self.now(),
                 owner: claim.owner.clone(),
                 details: claim.details.clone(),
                 dirty_state: DirtyState::default(),
             };
-            self.tables.insert_grant(token, &requested.lock, grant);
+            match granted.slots[..] {
+                [] => {}
+                [slot] => grant.permit_slot = Some(PermitSlot::new(slot)),
+                _ => grant.details.set_slot_list(&granted.slots),
+            }
+            self.tables.insert_grant(granted.token, &requested.lock, grant);
         }
         let granted = self.grant_outcome(lease, grants, claim.details.min_hold_ms);
         let kind = EventKind::Granted { request: claim.request, attempt, grant: granted.clone(), owner: claim.owner };
         self.emit_event(claim.namespace, kind);
         granted
-    }
-
-    /// Returns the slot that a new grant of this lock gets, if any (M108).
-    fn next_slot(&self, requested: &RequestedLock) -> Option<PermitSlot> {
-        let Mode::Permits { permits: 1, limit } = requested.mode else { return None };
-        (self.level() >= LEVEL_PERMIT_SLOTS).then(|| {
-            let slot = self.tables.locks().get(&requested.lock).map_or(PermitSlot::FIRST, Lock::lowest_free_slot);
-            assert!(slot.number() < limit, "a semaphore with a free permit has a free slot");
-            slot
-        })
     }
 
     /// Marks a request as granted and returns the slot of its record.
@@ -126,7 +120,7 @@ impl StateMachine {
         let (_, first) = self.live_grants(id).next()?;
         let lock = |(token, grant): (_, &Grant)| {
             let name = self.tables.lock_of(grant).name().to_owned();
-            GrantedLock { name, mode: grant.mode, token, slot: grant.permit_slot.map(PermitSlot::number) }
+            GrantedLock { name, mode: grant.mode, token, slots: grant.permit_slots().numbers() }
         };
         Some(self.grant_outcome(first.slots.lease, self.live_grants(id).map(lock).collect(), first.details.min_hold_ms))
     }
@@ -172,7 +166,7 @@ impl StateMachine {
         // A downgrade may unblock waiters.
         self.freed_locks.insert(lock.clone());
         let (owner, lease) = (grant.owner.clone(), grant.slots.lease);
-        let converted = GrantedLock { name, mode: grant.mode, token, slot: None };
+        let converted = GrantedLock { name, mode: grant.mode, token, slots: Vec::new() };
         self.tables.insert_grant(token, &lock, grant);
         let granted = self.grant_outcome(lease, [converted].into(), 0);
         let kind = EventKind::Granted { request: claim.request, attempt, grant: granted.clone(), owner };

@@ -8,12 +8,12 @@ use std::collections::BTreeSet;
 use super::grant::EndedWait;
 use super::state::StateMachine;
 use crate::LossReason;
-use crate::tables::keys::WaiterId;
+use crate::tables::keys::{QueueKey, WaiterId};
 use crate::tables::queue::Lock;
 use crate::tables::rows::{Request, RequestedLock, Waiter};
 
 impl StateMachine {
-    /// Grants freed locks to their waiters, in log order across all those locks. Waiters that are due are expired
+    /// Grants freed locks to their waiters, in queue order across all those locks. Waiters that are due are expired
     /// instead. Work beyond this entry's budget is deferred to the next entry.
     pub(super) fn grant_freed_locks(&mut self) {
         // Fast path.
@@ -26,7 +26,7 @@ impl StateMachine {
             while let Some(key) = self.freed_locks.pop_first() {
                 self.tables.lock_mut(&key).into_iter().for_each(|lock| lock.wake_waiters(&mut woken));
             }
-            let Some(waiter) = woken.pop_first() else { return };
+            let Some(QueueKey { id: waiter, .. }) = woken.pop_first() else { return };
             if !self.tables.check_grantable(waiter) {
                 continue;
             }

@@ -11,9 +11,9 @@ use crate::tables::keys::WaiterId;
 use crate::tables::rows::{self, Request, RequestState};
 use crate::validate::{self, invalid_field};
 use crate::{
-    Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOCK_CALLS, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS,
-    LeaseRequest, LogTime, LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
+    Acquire, Attempt, DenialReason, EndHold, EndedOutcome, FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOCK_CALLS,
+    LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS, LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome,
+    RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 /// The attempt number under which the end of a hold is recorded. No attempt can supersede it.
@@ -91,6 +91,7 @@ impl StateMachine {
     /// the highest counts as the newest.
     fn handle_hold_resend(&mut self, sent: &Acquire) -> Result<Outcome, Rejection> {
         let existing = self.tables.requests().get(&sent.request).expect("the hold exists").clone();
+        self.check_not_cancelled(sent.request, &existing)?;
         let is_late = (1..existing.attempt).contains(&sent.attempt);
         let is_same_try = sent.attempt == existing.attempt && sent.wait == Wait::Try;
         let acquire = with_attempt(sent, sent.attempt.max(existing.attempt))?;
@@ -214,25 +215,12 @@ impl StateMachine {
     /// Records the end of a hold, and restarts the retention of that record.
     fn record_hold_end(&mut self, id: RequestId, attempt: Attempt, body_hash: Option<BodyHash>, ended: EndedOutcome) {
         if self.low_water_mark_above(id).is_none() {
-            let until =
-                if body_hash.is_none() { self.early_release_retention_deadline(id) } else { self.retention_deadline() };
+            let is_early = body_hash.is_none() && self.level() >= LEVEL_HOLD_SEND_ORDER;
+            let until = if is_early { self.long_retention_deadline(id) } else { self.retention_deadline() };
             let state = RequestState::ended(ended.reason, ended.token, until);
             self.tables.upsert_request(id, Request::new(attempt, body_hash, state));
         }
         self.update_low_water_mark(id.client, 0);
-    }
-
-    /// Returns how long to retain the record of a hold that was released before any of its acquires arrived, as a
-    /// deadline in log time.
-    fn early_release_retention_deadline(&self, id: RequestId) -> LogTime {
-        if self.level() < LEVEL_HOLD_SEND_ORDER {
-            return self.retention_deadline();
-        }
-        if self.tables.requests().len() < self.bounds.requests_max / EARLY_RELEASE_CAPACITY_DIVISOR {
-            return self.now().plus_ms(EARLY_RELEASE_RETENTION_MS);
-        }
-        let current_deadline = self.tables.requests().get(&id).and_then(Request::retention_deadline);
-        current_deadline.unwrap_or(LogTime(0)).max(self.retention_deadline())
     }
 }
 

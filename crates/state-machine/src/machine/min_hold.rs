@@ -3,7 +3,6 @@
 use super::state::StateMachine;
 use crate::tables::change_tracker::DirtyState;
 use crate::tables::keys::LockKey;
-use crate::tables::permit_slots::PermitSlot;
 use crate::tables::reservations::Reservation;
 use crate::tables::rows::{Grant, RenewalState};
 use crate::{FencingToken, LossReason, ReservationView};
@@ -33,6 +32,7 @@ impl StateMachine {
             permit_slot: grant.permit_slot,
             owner: grant.owner.clone(),
             until,
+            slot_list: grant.details.slot_list.clone(),
             dirty_state: DirtyState::default(),
         };
         self.tables.insert_reservation(token, reservation);
@@ -65,7 +65,7 @@ impl StateMachine {
             token,
             owner: reservation.owner.to_string(),
             mode: reservation.mode,
-            slot: reservation.permit_slot.map(PermitSlot::number),
+            slots: reservation.slots().numbers(),
             // The deadline is inclusive.
             left_ms: self.now().ms_until(reservation.until) + 1,
         })

@@ -38,6 +38,9 @@ impl StateMachine {
             Operation::Hold(hold) => self.acquire_ownership(&hold.acquire),
             Operation::CancelAcquire(cancel) => self.request_ownership(cancel.request).unwrap_or(Ownership::UnknownId),
             Operation::EndHold(end) => self.request_ownership(end.request).unwrap_or(Ownership::UnknownId),
+            Operation::CancelWaits(cancel) => Ownership::greatest(
+                cancel.requests.iter().map(|request| self.request_ownership(*request).unwrap_or(Ownership::UnknownId)),
+            ),
             Operation::Release(release) => {
                 Ownership::greatest(release.locks.iter().map(|held| self.grant_ownership(held.token)))
             }

@@ -61,15 +61,14 @@ impl StateMachine {
 
     pub(super) fn describe_holders(&self, acquire: &Acquire, requested: &[RequestedLock], max: usize) -> HeldOutcome {
         let requester_lease = self.tables.resolve_lease(acquire.lease);
-        let blocked = |requested: &&RequestedLock| {
-            self.tables.locks().get(&requested.lock).is_some_and(|lock| !lock.admits_new_request(requested.mode))
-        };
+        let blocked = |requested: &&RequestedLock| !self.tables.admits_new_request(requested, acquire.priority);
         let key = &requested.iter().find(blocked).unwrap_or(&requested[0]).lock;
         let lock = self.tables.locks().get(key);
         let tokens = lock.map_or(&[][..], |lock| lock.holders());
         let waiters = lock.map_or(0, |lock| lock.waiter_count());
         let holders = tokens.iter().take(max).filter_map(|token| self.holder_view(*token));
-        let without_extensions = |holder| HolderView { principal: String::new(), slot: None, min_hold_ms: 0, ..holder };
+        let without_extensions =
+            |holder| HolderView { principal: String::new(), slots: Vec::new(), min_hold_ms: 0, ..holder };
         HeldOutcome {
             name: key.name().to_owned(),
             holders: holders.map(without_extensions).collect(),

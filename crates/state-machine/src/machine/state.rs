@@ -30,6 +30,9 @@ pub struct StateMachine {
     pub(super) freed_locks: BTreeSet<LockKey>,
     /// The current entry's remaining side-effect budget. See [`crate::SIDE_EFFECTS_PER_ENTRY_MAX`].
     pub(super) side_effects_left: usize,
+    /// The current entry's remaining budget for adjusting waiters to stored limits. It is separate from
+    /// `side_effects_left`, so that a large pool does not postpone the grants of all other locks.
+    pub(super) adjustments_left: usize,
     /// The current entry's remaining deadlock search budget. See [`crate::DEADLOCK_STEPS_PER_ENTRY_MAX`].
     pub(super) deadlock_steps_left: usize,
     /// The current entry's remaining byte budget for holder lists. See [`crate::HOLDER_LIST_BYTES_PER_ENTRY_MAX`].

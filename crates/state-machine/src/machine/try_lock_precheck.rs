@@ -54,7 +54,7 @@ impl StateMachine {
         if lock.is_delayed() && self.tables.delays().get(key).is_some_and(|delay| delay.until >= leader_time) {
             return true;
         }
-        let mut occupancy = Occupancy::default();
+        let (mut occupancy, mode) = (Occupancy::default(), lock.effective_mode(mode));
         let live_mode = |token: &FencingToken| {
             let grant = self.tables.grants().get(token)?;
             (self.tables.lease_of(grant).value.deadline >= leader_time).then_some(grant.mode)

@@ -9,9 +9,8 @@ use bytes::Bytes;
 use super::state::StateMachine;
 use crate::containers::table::Row;
 use crate::tables::keys::{LockKey, WaiterId};
-use crate::tables::permit_slots::PermitSlot;
 use crate::tables::queue::Lock;
-use crate::tables::rows::{self, LossRecord, RequestState, RequestedLock, Waiter};
+use crate::tables::rows::{self, Claim, LossRecord, RequestState, RequestedLock, Waiter};
 use crate::{
     Attempt, EndedOutcome, ExclusiveHolder, FencingToken, HolderSummary, HolderView, LISTED_MAX, LeaseId, Limits,
     LockView, LossReason, LossView, Mode, QueueOutcome, RequestId, RequestView, SessionGrantView, SessionView,
@@ -62,8 +61,8 @@ impl StateMachine {
         self.tables.limits(namespace)
     }
 
-    /// Returns a lock with all its holders and waiters, or `None` if it has no holder, waiter, lock delay or recorded
-    /// loss.
+    /// Returns a lock with all its holders and waiters, or `None` if it has no holder, waiter, lock delay, stored
+    /// limit or recorded loss.
     #[must_use]
     pub fn get_lock(&self, namespace: &str, name: &str) -> Option<LockView> {
         self.get_lock_truncated(namespace, name, usize::MAX)
@@ -74,7 +73,7 @@ impl StateMachine {
     pub fn get_lock_truncated(&self, namespace: &str, name: &str, listed_max: usize) -> Option<LockView> {
         let key = LockKey::new(namespace, name);
         let lock = self.tables.locks().get(&key);
-        (lock.is_some() || self.tables.losses().get_by_lock(&key).is_some())
+        (lock.is_some() || self.tables.stored_limit(&key).is_some() || self.tables.losses().get_by_lock(&key).is_some())
             .then(|| self.lock_view(&key, lock, listed_max))
     }
 
@@ -214,7 +213,9 @@ impl StateMachine {
                 Some(grant) => RequestView::Granted { attempt, grant },
                 None => RequestView::Unknown,
             },
-            RequestState::TryLockDenied { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
+            RequestState::TryLockDenied { .. } | RequestState::Rejected { .. } => {
+                record.state.cancellation().cloned().map_or(RequestView::Unknown, RequestView::Cancelled)
+            }
             RequestState::Ended { reason, token, .. } => {
                 RequestView::Ended { attempt, outcome: EndedOutcome { reason, token: rows::to_fencing_token(token) } }
             }
@@ -242,7 +243,7 @@ impl StateMachine {
             version: grant.details.version,
             value: Bytes::copy_from_slice(&grant.details.value),
             principal: grant.details.principal.clone(),
-            slot: grant.permit_slot.map(PermitSlot::number),
+            slots: grant.permit_slots().numbers(),
             min_hold_ms: grant.details.min_hold_ms,
         })
     }
@@ -260,47 +261,56 @@ impl StateMachine {
 
     pub(super) fn lock_view(&self, key: &LockKey, lock: Option<&Lock>, listed_max: usize) -> LockView {
         let holders = lock.map_or(&[][..], |lock| lock.holders());
+        let oldest = lock.and_then(Lock::oldest_waiter).and_then(|id| self.tables.waiters().get(&id));
         LockView {
             namespace: key.namespace().to_owned(),
             name: key.name().to_owned(),
             holders: holders.iter().take(listed_max).filter_map(|token| self.holder_view(*token)).collect(),
             holder_count: holders.len(),
-            waiters: lock.map_or_else(Vec::new, |lock| self.waiter_views(lock, listed_max)),
+            waiters: lock.map_or_else(Vec::new, |lock| self.waiter_views(key, lock, listed_max)),
             waiter_count: lock.map_or(0, Lock::waiter_count),
+            longest_wait_ms: oldest.map_or(0, |waiter| waiter.queued_at.ms_until(self.now())),
             delay_left_ms: self.delay_left_ms(key),
             last_lost: self.tables.losses().get_by_lock(key).map(|loss| self.loss_view(loss)),
             reservations: self.reservation_views(key).take(listed_max).collect(),
+            semaphore: self.semaphore_view(key),
         }
     }
 
-    fn waiter_views(&self, lock: &Lock, max: usize) -> Vec<WaiterView> {
-        let found = lock.waiters().filter_map(|(id, mode)| self.tables.waiters().get(&id).map(|waiter| (waiter, mode)));
-        let view = |(position, (waiter, mode)): (u32, (&Waiter, Mode))| {
+    fn waiter_views(&self, key: &LockKey, lock: &Lock, max: usize) -> Vec<WaiterView> {
+        let view = |(position, id): (u32, WaiterId)| {
+            let waiter = self.tables.waiters().get(&id).expect("a queued waiter exists");
             let claim = &waiter.claim;
             let held = claim.converted_token().and_then(|token| self.tables.grants().get(&token));
             WaiterView {
                 position,
                 request: claim.request,
                 owner: self.tables.owner_of(claim).to_string(),
-                mode,
+                mode: claim.mode_of(key).expect("a waiter names the locks that it is queued for"),
                 waited_ms: waiter.queued_at.ms_until(self.now()),
                 left_ms: self.now().ms_until(waiter.deadline),
                 lease: self.tables.lease_of_claim(claim),
                 actor: claim.details.actor().unwrap_or_default().to_owned(),
                 metadata: held.map_or(&claim.details, |grant| &grant.details).metadata.clone(),
                 converted_token: claim.converted_token(),
+                priority: claim.priority,
+                is_oversized: self.tables.is_oversized(id, claim),
             }
         };
-        (1..).zip(found).take(max).map(view).collect()
+        (1..).zip(lock.waiters()).take(max).map(view).collect()
     }
 
     /// Returns the queue position and deadline of a waiter.
     pub(super) fn queue_outcome(&self, id: WaiterId) -> QueueOutcome {
         let Waiter { claim, deadline, .. } = self.tables.waiters().get(&id).expect("a waiting request has a waiter");
+        QueueOutcome { ahead: self.count_ahead(id, claim), deadline: *deadline }
+    }
+
+    /// Returns the number of waiters ahead of a waiter, in the queue that has the most.
+    pub(super) fn count_ahead(&self, id: WaiterId, claim: &Claim) -> u32 {
         let ahead = |requested: &RequestedLock| {
-            self.tables.locks().get(&requested.lock).map_or(0, |lock| lock.count_waiters_ahead(id))
+            self.tables.locks().get(&requested.lock).map_or(0, |lock| lock.count_waiters_ahead(claim.queue_key(id)))
         };
-        let ahead = claim.locks.iter().map(ahead).max().unwrap_or(0);
-        QueueOutcome { ahead: u32::try_from(ahead).unwrap_or(u32::MAX), deadline: *deadline }
+        u32::try_from(claim.locks.iter().map(ahead).max().unwrap_or(0)).unwrap_or(u32::MAX)
     }
 }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::permit_slots::PermitSlot;
 use crate::codec::DecodeError;
 use crate::codec::tail::{Tail, tail};
-use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_GRANT_UPDATES, LEVEL_MIN_HOLD, LEVEL_SHARED_DETAILS};
+use crate::{LEVEL_GRANT_PRINCIPALS, LEVEL_GRANT_UPDATES, LEVEL_MIN_HOLD, LEVEL_SHARED_DETAILS, LEVEL_SLOT_LISTS};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct GrantDetails {
@@ -26,6 +27,8 @@ pub(crate) struct GrantDetails {
     pub(crate) min_hold_ms: u64,
     /// The id of the `UpdateGrant` command that set `value`, or 0.
     pub(crate) update_id: u64,
+    /// The slots of a grant of several permits. Always empty in a claim.
+    pub(crate) slot_list: Vec<PermitSlot>,
 }
 
 tail!(GrantDetails {
@@ -33,6 +36,7 @@ tail!(GrantDetails {
     2 => is_shared since LEVEL_SHARED_DETAILS,
     3 => min_hold_ms since LEVEL_MIN_HOLD,
     4 => update_id since LEVEL_GRANT_UPDATES,
+    5 => slot_list since LEVEL_SLOT_LISTS,
 });
 
 static DEFAULT_DETAILS: GrantDetails = GrantDetails {
@@ -45,6 +49,7 @@ static DEFAULT_DETAILS: GrantDetails = GrantDetails {
     is_shared: false,
     min_hold_ms: 0,
     update_id: 0,
+    slot_list: Vec::new(),
 };
 
 impl GrantDetails {
@@ -83,6 +88,10 @@ impl CowDetails {
         details.update_id = update_id;
     }
 
+    pub(crate) fn set_slot_list(&mut self, slots: &[u32]) {
+        self.to_mut().slot_list = slots.iter().copied().map(PermitSlot::new).collect();
+    }
+
     /// Clears `is_shared`, for a grant that moves to another request.
     pub(crate) fn into_unshared(mut self) -> Self {
         if self.is_shared {
@@ -94,8 +103,8 @@ impl CowDetails {
     /// Returns details with the extension fields of `self` and the fixed fields of `other`.
     pub(super) fn with_fixed_fields(&self, other: &GrantDetails) -> Self {
         let GrantDetails { metadata, actor, lock_delay_ms, version, value, .. } = other.clone();
-        let principal = self.principal.clone();
-        GrantDetails { metadata, actor, lock_delay_ms, version, value, principal, ..**self }.into()
+        let (principal, slot_list) = (self.principal.clone(), self.slot_list.clone());
+        GrantDetails { metadata, actor, lock_delay_ms, version, value, principal, slot_list, ..**self }.into()
     }
 }
 

@@ -32,7 +32,7 @@ impl Tables {
     /// Like `insert_grant`, but without change tracking. Also used for restored rows.
     pub(super) fn index_grant(&mut self, token: FencingToken, lock: &LockKey, mut grant: Grant) {
         grant.slots.lock =
-            self.locks.update_or_insert(lock, |lock| lock.add_holder(token, grant.mode, grant.permit_slot));
+            self.locks.update_or_insert(lock, |lock| lock.add_holder(token, grant.mode, grant.permit_slots()));
         let Row { key: lease, value } = self.leases.row_mut(grant.slots.lease);
         value.grants.push(token);
         self.lock_delay_count += usize::from(grant.details.lock_delay_ms > 0);
@@ -47,7 +47,7 @@ impl Tables {
         let Row { key: token, value: grant } = self.grants.remove_at(slot);
         let encoded = || grant.encode(&self.locks, &self.leases, &self.requests);
         self.tracker.record_removal(grant.dirty_state, || RowKey::Grant(token), encoded);
-        self.locks.update(grant.slots.lock, |lock| lock.remove_holder(token, grant.mode, grant.permit_slot));
+        self.locks.update(grant.slots.lock, |lock| lock.remove_holder(token, grant.mode, grant.permit_slots()));
         let Row { key: lease, value } = self.leases.row_mut(grant.slots.lease);
         value.grants.remove(token);
         let lease = value.actor_scope(*lease);

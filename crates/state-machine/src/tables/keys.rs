@@ -2,6 +2,7 @@
 
 use std::borrow::Borrow;
 use std::cell::RefCell;
+use std::cmp::Reverse;
 use std::fmt;
 use std::sync::Arc;
 
@@ -81,9 +82,31 @@ impl fmt::Debug for LockKey {
     }
 }
 
-/// The sequence number of a waiter in log order, which determines the order of every queue.
+/// The sequence number of a waiter in log order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct WaiterId(pub(crate) u64);
+
+/// Determines the order of every queue: higher priorities come first, and then earlier waiters (M148).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct QueueKey {
+    priority: Reverse<i32>,
+    pub(crate) id: WaiterId,
+}
+
+impl QueueKey {
+    pub(crate) fn new(priority: i32, id: WaiterId) -> Self {
+        Self { priority: Reverse(priority), id }
+    }
+
+    /// Returns a key that sorts like that of a request that is not queued yet.
+    pub(crate) fn of_new_request(priority: i32) -> Self {
+        Self::new(priority, WaiterId(u64::MAX))
+    }
+
+    pub(crate) fn priority(self) -> i32 {
+        self.priority.0
+    }
+}
 
 /// Orders loss records and lease end records, which share one counter.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -130,6 +153,7 @@ pub(crate) enum RowKey {
     Latch(u64),
     TrackedLock(LockKey),
     ForcedReservations(ReleasedTokensKey),
+    Semaphore(LockKey),
 }
 
 /// Key of the header row, which sorts before all other keys.
@@ -186,6 +210,7 @@ impl RowKey {
             Self::Latch(number) => tagged_key(19, &number.to_be_bytes()),
             Self::TrackedLock(lock) => tagged_key(20, lock.as_str().as_bytes()),
             Self::ForcedReservations(key) => tagged_pair_key(21, key.bucket, key.row),
+            Self::Semaphore(lock) => tagged_key(22, lock.as_str().as_bytes()),
         }
     }
 
@@ -213,6 +238,7 @@ impl RowKey {
             19 => Self::Latch(parse_u64(key)?),
             20 => Self::TrackedLock(LockKey::parse(key)?),
             21 => Self::ForcedReservations(parse_pair(key).map(|(bucket, row)| ReleasedTokensKey { bucket, row })?),
+            22 => Self::Semaphore(LockKey::parse(key)?),
             _ => return None,
         })
     }

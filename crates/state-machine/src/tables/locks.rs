@@ -5,10 +5,11 @@
 
 pub(crate) mod search;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::keys::LockKey;
 use super::queue::Lock;
+use super::semaphores::Semaphore;
 use crate::containers::slab::SlotId;
 use crate::containers::table::Table;
 
@@ -31,6 +32,8 @@ pub(crate) struct LockTable {
     /// Includes the name of every lock that is not sorted yet.
     added_names: Vec<LockKey>,
     removed_names: Vec<LockKey>,
+    /// The stored limits. They outlast the use of their locks, and a lock gets its own when it is inserted.
+    pub(super) semaphores: BTreeMap<LockKey, Semaphore>,
 }
 
 impl LockTable {
@@ -66,10 +69,14 @@ impl LockTable {
 
     /// Updates a lock, inserting it first if necessary. `update` must not leave the lock idle.
     pub(super) fn update_or_insert(&mut self, name: &LockKey, update: impl FnOnce(&mut Lock)) -> SlotId {
-        let added_names = &mut self.added_names;
+        let (added_names, semaphores) = (&mut self.added_names, &self.semaphores);
         let slot = self.by_name.find_or_insert_with(name, || {
             added_names.push(name.clone());
-            LockEntry::default()
+            let mut entry = LockEntry::default();
+            if let Some(semaphore) = semaphores.get(name) {
+                entry.lock.set_pool(semaphore.pool());
+            }
+            entry
         });
         update(&mut self.by_name.row_mut(slot).value.lock);
         self.sort_if_needed();

@@ -31,6 +31,7 @@ mod restore;
 mod restore_error;
 pub(crate) mod rows;
 pub(crate) mod schema;
+pub(crate) mod semaphores;
 mod settings;
 mod state_hash;
 mod stored_rows;

@@ -48,6 +48,10 @@ impl Occupancy {
         }
     }
 
+    pub(crate) fn permit_count(self) -> u64 {
+        self.permit_count
+    }
+
     pub(crate) fn add(&mut self, mode: Mode) {
         match mode {
             Mode::Exclusive => self.exclusive_count += 1,

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use super::change_tracker::DirtyState;
 use super::deadlines::ExpiryItem;
 use super::details::CowDetails;
-use super::keys::{LockKey, WaiterId};
-use super::permit_slots::PermitSlot;
+use super::keys::{LockKey, QueueKey};
+use super::permit_slots::{PermitSlot, Slots};
 use super::restore_error::{RestoreError, inconsistency_error};
 use super::rows::{Claim, Grant, GrantSlots, Lease, RequestState, RequestedLock};
 use super::schema::Tables;
 use super::stored_rows::{StoredGrant, StoredLease};
-use crate::{FencingToken, LeaseId, LeaseRequest, Mode};
+use crate::{FencingToken, LEVEL_STORED_LIMITS, LeaseId, LeaseRequest, Mode};
 
 /// A decoded grant that has not been inserted yet.
 pub(crate) type RestoredGrant = (FencingToken, StoredGrant);
@@ -92,7 +92,8 @@ impl Tables {
             let lease = lease.ok_or_else(|| inconsistency_error(format!("grant {token} refers to a missing lease")))?;
             let is_inside = **self.namespace_of(self.leases.value_at(lease)) == *grant.lock.namespace();
             ensure_consistent(is_inside, || format!("grant {token} is outside its lease's namespace"))?;
-            let admitted = self.has_room_for(&grant.lock, grant.mode, grant.permit_slot);
+            let admitted =
+                self.has_room_for(&grant.lock, grant.mode, Slots(grant.permit_slot, &grant.details.slot_list));
             ensure_consistent(admitted, || format!("grant {token} conflicts with another grant on {:?}", grant.lock))?;
             let request_mismatch = || inconsistency_error(format!("grant {token} does not match its request"));
             let request = self.requests.find(&grant.request).ok_or_else(request_mismatch)?;
@@ -134,26 +135,41 @@ impl Tables {
         for (token, reservation) in std::mem::take(&mut self.reservations).into_sorted() {
             let ended = token.0 < self.header.next_token && !self.grants.contains_key(&token);
             ensure_consistent(ended, || format!("reservation {token} belongs to a grant that never ended"))?;
-            let admitted = self.has_room_for(&reservation.lock, reservation.mode, reservation.permit_slot);
+            let admitted = self.has_room_for(&reservation.lock, reservation.mode, reservation.slots());
             ensure_consistent(admitted, || format!("reservation {token} conflicts with another use of its lock"))?;
             self.index_reservation(token, reservation);
         }
         Ok(())
     }
 
-    /// Returns whether a grant or reservation has a valid slot, and is compatible with those restored so far.
-    fn has_room_for(&self, lock: &LockKey, mode: Mode, slot: Option<PermitSlot>) -> bool {
+    /// Returns whether a grant or reservation has valid slots, and is compatible with those restored so far.
+    fn has_room_for(&self, lock: &LockKey, mode: Mode, slots: Slots<'_>) -> bool {
         let lock = self.locks.get(lock);
-        let is_available = |slot: PermitSlot| {
-            matches!(mode, Mode::Permits { permits: 1, limit } if slot.number() < limit)
-                && lock.is_none_or(|lock| !lock.uses_slot(slot))
+        let mode = match mode {
+            // The grant may stem from a stored limit that has since been lowered or removed.
+            Mode::Permits { permits, .. } if self.header.level >= LEVEL_STORED_LIMITS => {
+                Mode::Permits { permits, limit: u32::MAX }
+            }
+            _ => mode,
         };
-        slot.is_none_or(is_available) && lock.is_none_or(|lock| lock.occupancy().admits(mode))
+        let has_valid_slots = match mode {
+            _ if slots.is_empty() => true,
+            Mode::Permits { permits, limit } => {
+                let is_free = |slot: PermitSlot| lock.is_none_or(|lock| !lock.used_slots().contains(slot));
+                slots.iter().count() == permits as usize
+                    && slots.iter().is_sorted_by(|one, next| one.number() < next.number())
+                    && slots.iter().all(|slot| slot.number() < limit && is_free(slot))
+            }
+            Mode::Exclusive | Mode::Shared => false,
+        };
+        has_valid_slots && lock.is_none_or(|lock| lock.occupancy().admits(mode))
     }
 
     fn rebuild_waiters(&mut self) -> Result<(), RestoreError> {
-        let ids: Vec<WaiterId> = self.waiters.keys().copied().collect();
-        for id in ids {
+        // In queue order, so that no waiter goes ahead of another.
+        let mut keys: Vec<_> = self.waiters.iter_unordered().map(|(id, waiter)| waiter.claim.queue_key(*id)).collect();
+        keys.sort_unstable();
+        for QueueKey { id, .. } in keys {
             ensure_consistent(id.0 < self.header.next_waiter, || format!("waiter {} has an unallocated number", id.0))?;
             let mut waiter = self.waiters.remove(&id).expect("the id comes from this table");
             self.intern_claim(&mut waiter.claim);

@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 use super::change_tracker::DirtyState;
 use super::deadlines::ExpiryItem;
 use super::keys::{LockKey, RowKey};
-use super::permit_slots::PermitSlot;
+use super::permit_slots::{PermitSlot, Slots};
 use super::schema::Tables;
 use crate::codec::tail::{self, tail};
-use crate::{FencingToken, LogTime, Mode};
+use crate::{FencingToken, LEVEL_SLOT_LISTS, LogTime, Mode};
 
 /// Keyed by the token of the grant.
 #[derive(Debug, Serialize, Deserialize)]
@@ -22,10 +22,18 @@ pub(crate) struct Reservation {
     /// End of the minimum hold, inclusive.
     pub(crate) until: LogTime,
     #[serde(skip)]
+    pub(crate) slot_list: Vec<PermitSlot>,
+    #[serde(skip)]
     pub(crate) dirty_state: DirtyState,
 }
 
-tail!(Reservation {});
+tail!(Reservation { 1 => slot_list since LEVEL_SLOT_LISTS, });
+
+impl Reservation {
+    pub(crate) fn slots(&self) -> Slots<'_> {
+        Slots(self.permit_slot, &self.slot_list)
+    }
+}
 
 impl Tables {
     /// Iterates over the reservations of a lock, starting with the one that ends first.

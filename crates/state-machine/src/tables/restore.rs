@@ -191,6 +191,7 @@ impl Tables {
             RowKey::Reservation(token) => drop(self.reservations.insert(token, decode_row(key, value)?)),
             RowKey::Latch(number) => self.latches.restore(number, decode_row(key, value)?)?,
             RowKey::TrackedLock(lock) => drop(self.tracked.rows.insert(lock, decode_row(key, value)?)),
+            RowKey::Semaphore(lock) => self.restore_semaphore(lock, decode_row(key, value)?)?,
         }
         check_canonical(key, value, self.encode_row(&parsed))?;
         self.tracker.record_restored_row(key, value);

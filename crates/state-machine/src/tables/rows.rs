@@ -12,15 +12,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::change_tracker::{BodyHash, DirtyState};
 use super::details::CowDetails;
-use super::keys::{LockKey, WaiterId};
-use super::permit_slots::PermitSlot;
+use super::keys::{LockKey, QueueKey, WaiterId};
+use super::permit_slots::{PermitSlot, Slots};
 use crate::codec::tail::tail;
 use crate::containers::slab::SlotId;
 use crate::containers::token_list::TokenList;
 use crate::{
     Attempt, ClusterId, Deadlock, EntryId, FencingToken, LEVEL_LOCK_CALLS, LEVEL_MIN, LEVEL_PATTERN_STATES,
-    LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LogTime, LossReason, Mode,
-    RedisMove, Rejection, ReplacedCluster, RequestId, Setting,
+    LEVEL_PRIORITIES, LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_SETTINGS, LeaseId, LeaseRequest, Limits, LogTime,
+    LossReason, Mode, RedisMove, Rejection, ReplacedCluster, RequestId, Setting,
 };
 
 /// Placeholder for the session ID in the `Actor` key of a hold (`LeaseRequest::Hold`). Each hold has its own lease, so
@@ -187,6 +187,12 @@ pub(crate) struct Grant {
     pub(crate) dirty_state: DirtyState,
 }
 
+impl Grant {
+    pub(crate) fn permit_slots(&self) -> Slots<'_> {
+        Slots(self.permit_slot, &self.details.slot_list)
+    }
+}
+
 /// The slots of the rows that a grant refers to. Those rows outlive the grant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct GrantSlots {
@@ -213,9 +219,20 @@ pub(crate) struct Claim {
     /// because the converted grant keeps its existing values.
     pub(crate) owner: Arc<str>,
     pub(crate) details: CowDetails,
+    #[serde(skip)]
+    pub(crate) priority: i32,
 }
 
 impl Claim {
+    /// Returns the key of the waiter with this claim and number.
+    pub(crate) fn queue_key(&self, id: WaiterId) -> QueueKey {
+        QueueKey::new(self.priority, id)
+    }
+
+    pub(crate) fn mode_of(&self, lock: &LockKey) -> Option<Mode> {
+        self.locks.iter().find(|requested| requested.lock == *lock).map(|requested| requested.mode)
+    }
+
     /// Returns the token of the grant that this claim converts, if any.
     pub(crate) fn converted_token(&self) -> Option<FencingToken> {
         match self.lease {
@@ -243,7 +260,7 @@ pub(crate) struct Waiter {
     pub(crate) dirty_state: DirtyState,
 }
 
-tail!(Claim { ..details, });
+tail!(Claim { ..details, 32 => priority since LEVEL_PRIORITIES, });
 tail!(Waiter { ..claim, 65 => serving_node since LEVEL_LOCK_CALLS, });
 
 /// The recorded state of a request ID.
@@ -315,6 +332,15 @@ impl RequestState {
     /// Returns whether the request is waiting or holds locks.
     pub(crate) fn is_live(&self) -> bool {
         matches!(self, Self::Waiting { .. } | Self::Granted { .. })
+    }
+
+    /// Returns the rejection of a request whose wait was cancelled for good (M151).
+    pub(crate) fn cancellation(&self) -> Option<&Rejection> {
+        let Self::Rejected { rejection, .. } = self else { return None };
+        match &**rejection {
+            RecordedRejection::Rejected(cancelled @ Rejection::WaitCancelled { .. }) => Some(cancelled),
+            _ => None,
+        }
     }
 
     /// Returns this state with the [`Request::was_resent`] flag set to `value`.

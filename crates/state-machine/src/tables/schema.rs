@@ -78,10 +78,14 @@ pub(crate) struct Tables {
     /// Slot of the most recently used namespace, which the next command usually uses too.
     last_namespace_slot: SlotId,
     pub(super) locks: LockTable,
+    /// The semaphores whose waiters are not all adjusted to their limits yet.
+    pub(super) adjusting_semaphores: BTreeSet<LockKey>,
     pub(super) deadlines: DeadlineIndex,
     pub(super) delays_by_number: BTreeMap<u64, LockKey>,
     /// Number of active lock delays, plus those that grants and waiters may cause.
     pub(super) lock_delay_count: usize,
+    /// Number of waiters whose priority is below the default.
+    pub(super) negative_priority_count: usize,
     /// Number of leases that are sessions.
     pub(super) session_count: usize,
     pub(super) actors: BTreeMap<Actor, ActorState>,
@@ -118,6 +122,7 @@ impl Tables {
         owners: OwnerTable,
         namespaces: NamespaceTable,
         locks: LockTable,
+        adjusting_semaphores: BTreeSet<LockKey>,
         deadlines: DeadlineIndex,
         delays_by_number: BTreeMap<u64, LockKey>,
         lock_delay_count: usize,

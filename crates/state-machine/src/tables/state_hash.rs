@@ -39,6 +39,7 @@ impl Tables {
             RowKey::Reservation(token) => self.reservations.get(token).map(tail::encode),
             RowKey::Latch(number) => self.latches.by_number.get(number).map(tail::encode),
             RowKey::TrackedLock(lock) => self.tracked.rows.get(lock).map(|row| row.history.encode()),
+            RowKey::Semaphore(lock) => self.locks.semaphores.get(lock).map(tail::encode),
         }
     }
 
@@ -64,6 +65,7 @@ impl Tables {
             RowKey::Reservation(token) => &mut self.reservations.get_mut(token)?.dirty_state,
             RowKey::Latch(number) => &mut self.latches.by_number.get_mut(number)?.dirty_state,
             RowKey::TrackedLock(lock) => &mut self.tracked.rows.get_mut(lock)?.dirty_state,
+            RowKey::Semaphore(lock) => &mut self.locks.semaphores.get_mut(lock)?.dirty_state,
         })
     }
 
@@ -132,5 +134,6 @@ impl Tables {
             .chain(self.latches.by_number.keys().copied().map(RowKey::Latch))
             .chain(self.tracked.rows.keys().cloned().map(RowKey::TrackedLock))
             .chain(self.forced_reservations.0.keys().copied().map(RowKey::ForcedReservations))
+            .chain(self.locks.semaphores.keys().cloned().map(RowKey::Semaphore))
     }
 }

@@ -8,7 +8,7 @@ use super::owners::{OwnerRow, PrincipalId};
 use super::rows::{Claim, HOLD_ACTOR_SCOPE, RequestedLock, Waiter};
 use super::schema::{Actor, Tables};
 use crate::codec::tail;
-use crate::{FencingToken, LeaseId, LeaseRequest, LogTime};
+use crate::{FencingToken, LeaseId, LeaseRequest, LogTime, RequestId};
 
 impl Tables {
     pub(crate) fn insert_waiter(&mut self, id: WaiterId, mut waiter: Waiter) {
@@ -21,11 +21,15 @@ impl Tables {
     pub(super) fn index_waiter(&mut self, id: WaiterId, waiter: &Waiter) {
         let claim = &waiter.claim;
         self.deadlines.insert(waiter.deadline, ExpiryItem::Waiter(id));
-        let upgrade = claim.converted_token().is_some();
+        let is_oversized = self.is_oversized(id, claim);
         for requested in &claim.locks {
-            self.locks.update_or_insert(&requested.lock, |lock| lock.enqueue(id, requested.mode, upgrade));
+            self.locks.update_or_insert(&requested.lock, |lock| match claim.converted_token() {
+                Some(_) => lock.enqueue_upgrade(id),
+                None => lock.enqueue(claim.queue_key(id), requested.mode, is_oversized),
+            });
         }
         self.lock_delay_count += claim.lock_delay_count();
+        self.negative_priority_count += usize::from(claim.priority < 0);
         match claim.lease {
             LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => {
                 let namespace = self.find_or_insert_namespace(&claim.namespace);
@@ -131,6 +135,7 @@ impl Tables {
             });
         }
         self.lock_delay_count -= claim.lock_delay_count();
+        self.negative_priority_count -= usize::from(claim.priority < 0);
         match claim.lease {
             LeaseRequest::Dedicated { .. } | LeaseRequest::Hold { .. } => {
                 let namespace = self.find_namespace(&claim.namespace);
@@ -146,10 +151,16 @@ impl Tables {
         }
         for requested in &claim.locks {
             if let Some(slot) = self.locks.find(&requested.lock) {
-                self.locks.update(slot, |lock| lock.dequeue(id));
+                self.locks.update(slot, |lock| lock.dequeue(claim.queue_key(id), requested.mode));
             }
         }
         Some(waiter)
+    }
+
+    /// Returns the waiter of a request if it is queued for `lock`.
+    pub(crate) fn waiter_in_queue(&self, request: RequestId, lock: &LockKey) -> Option<WaiterId> {
+        let id = self.requests.waiter_of(&request)?;
+        self.waiters.get(&id)?.claim.mode_of(lock).map(|_| id)
     }
 
     /// Returns the pending upgrade of this grant, if any.
@@ -168,19 +179,40 @@ impl Tables {
     /// when the first blocking lock changes.
     pub(crate) fn check_grantable(&mut self, id: WaiterId) -> bool {
         let Some(Waiter { claim, .. }) = self.waiters.get(&id) else { return false };
-        let is_upgrade = claim.converted_token().is_some();
+        let (is_upgrade, key) = (claim.converted_token().is_some(), claim.queue_key(id));
         let locks = &mut self.locks;
         let is_blocked = |requested: &RequestedLock| {
             let lock = locks.get(&requested.lock).expect("a waiter is in the queues of its locks");
-            if is_upgrade { !lock.admits_upgrade() } else { !lock.admits_waiter(id) }
+            if is_upgrade { !lock.admits_upgrade() } else { !lock.admits_waiter(key) }
         };
         let Some(first) = claim.locks.iter().position(is_blocked) else { return true };
         if claim.locks.len() > 1 {
             for (index, requested) in claim.locks.iter().enumerate() {
-                locks.get_mut(&requested.lock).into_iter().for_each(|lock| lock.set_wake_on_change(id, index == first));
+                locks
+                    .get_mut(&requested.lock)
+                    .into_iter()
+                    .for_each(|lock| lock.set_wake_on_change(key, index == first));
             }
         }
         false
+    }
+
+    /// Returns whether a lock could be granted to a new request at once.
+    pub(crate) fn admits_new_request(&self, requested: &RequestedLock, priority: i32) -> bool {
+        match self.locks.get(&requested.lock) {
+            Some(lock) => lock.admits_new_request(requested.mode, priority),
+            None => self.unused_lock_admits(requested),
+        }
+    }
+
+    /// Iterates over the locks on which a new request would go ahead of a waiter.
+    pub(crate) fn overtaken_locks<'a>(&self, claim: &'a Claim) -> impl Iterator<Item = &'a RequestedLock> {
+        // Spares most requests a lookup of each lock.
+        let may_overtake = claim.priority > 0 || self.negative_priority_count > 0;
+        let overtakes = |requested: &&RequestedLock| {
+            self.locks.get(&requested.lock).is_some_and(|lock| lock.has_waiter_below(claim.priority))
+        };
+        claim.locks[..if may_overtake { claim.locks.len() } else { 0 }].iter().filter(overtakes)
     }
 
     /// Returns the owner in the claim or, for a conversion, the owner of the existing grant.

@@ -72,17 +72,17 @@ fn excessive_minimum_conversion_and_full_table_are_rejected() {
 }
 
 #[test]
-fn single_permit_gets_the_lowest_slot_that_is_neither_held_nor_reserved() {
+fn permits_get_the_lowest_slots_that_are_neither_held_nor_reserved() {
     let mut log = TestLog::bootstrapped();
     let requests = [with_min_hold(try_permits(1, 1), 5_000), try_permits(2, 2), try_permits(3, 1), try_permits(4, 1)];
     let grants = requests.map(|request| log.expect_granted(0, request));
-    assert_eq!(grants.each_ref().map(|granted| granted.grants[0].slot), [Some(0), None, Some(1), Some(2)]);
+    assert_eq!(grants.each_ref().map(|granted| &granted.grants[0].slots[..]), [&[0][..], &[1, 2], &[3], &[4]]);
     log.release(0, "a", first_token(&grants[0]));
     log.release(0, "a", first_token(&grants[2]));
     log.restore_from_rows(Bounds::default());
-    assert_eq!(log.expect_granted(0, try_permits(5, 1)).grants[0].slot, Some(1));
+    assert_eq!(log.expect_granted(0, try_permits(5, 1)).grants[0].slots, [3]);
     assert!(matches!(log.apply(5_000, try_permits(6, 1)), Outcome::Held(_)));
-    assert_eq!(log.expect_granted(5_001, try_permits(7, 1)).grants[0].slot, Some(0));
+    assert_eq!(log.expect_granted(5_001, try_permits(7, 1)).grants[0].slots, [0]);
     for outcome in grants.map(Outcome::Granted) {
         assert_eq!(codec::decode_outcome(&codec::encode_outcome(&outcome)), Ok(outcome));
     }

@@ -1,10 +1,10 @@
 //! The text of a backup file.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
     AccessEntry, Limit, LimitRange, Limits, LogTime, PatternState, RedisMove, ReplacedCluster, Role, Setting,
-    TokenHash, TrackedPattern,
+    StoredLimit, TokenHash, TrackedPattern,
 };
 use serde::{Deserialize, Serialize};
 
@@ -54,6 +54,7 @@ enum SavedSetting {
     RateLimit { principal: String, per_second: u32 },
     MetricsKey { key: [u8; 32] },
     DaprAppIdRequired,
+    Semaphore { namespace: String, name: String, limit: u32, exclude: BTreeSet<u32> },
 }
 
 /// A pattern with its entry of [`Backup::pattern_states`]. Older builds ignore unknown fields here, so they can still
@@ -230,6 +231,9 @@ impl SavedSetting {
             Setting::RateLimit { principal, per_second } => Self::RateLimit { principal, per_second },
             Setting::MetricsKey(key) => Self::MetricsKey { key },
             Setting::DaprAppIdRequired => Self::DaprAppIdRequired,
+            Setting::Semaphore { namespace, name, limit } => {
+                Self::Semaphore { namespace, name, limit: limit.slot_count, exclude: limit.excluded }
+            }
         }
     }
 
@@ -247,6 +251,9 @@ impl SavedSetting {
             Self::RateLimit { principal, per_second } => Setting::RateLimit { principal, per_second },
             Self::MetricsKey { key } => Setting::MetricsKey(key),
             Self::DaprAppIdRequired => Setting::DaprAppIdRequired,
+            Self::Semaphore { namespace, name, limit, exclude } => {
+                Setting::Semaphore { namespace, name, limit: StoredLimit { slot_count: limit, excluded: exclude } }
+            }
         }
     }
 }
