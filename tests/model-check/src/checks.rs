@@ -6,13 +6,14 @@ use std::sync::Arc;
 use leasehold_state_machine::{Event, EventKind, LossReason};
 
 use super::client::{Client, HeldGrant, Response, Task};
+use super::coverage::CoveragePoint;
 use super::deadlocks;
-use super::events::request_of_token;
+use super::events::{plan_of, request_of_token};
 use super::invariant::Invariant;
 use super::message::{RequestKey, request_key, session_id};
 use super::modes::{is_at_least_as_strong, is_compatible};
 use super::run::Context;
-use super::scenario::{LOCK_NAMES, Scenario};
+use super::scenario::{LOCK_NAMES, OperatorAction, Scenario};
 use super::state::State;
 use super::view::{LockState, MachineView, RequestStatus, Waiter};
 
@@ -127,8 +128,15 @@ pub(super) fn check_machine_invariants(context: &Context, state: &mut State, old
     let machine_state = Arc::clone(&state.machine_state);
     let view = &machine_state.view;
     for (name, lock) in LOCK_NAMES.iter().zip(&view.locks) {
-        if !are_holders_compatible(lock) {
+        // A pool can shrink below its holders, so `occupancy` checks each of its grants instead.
+        let may_shrink =
+            scenario.operator_actions.iter().any(|action| matches!(action, OperatorAction::SetLimit { .. }));
+        if !may_shrink && !are_holders_compatible(lock) {
             state.record_violation(Invariant::HoldersAreCompatible, format!("{name} is held by {:?}", lock.holders));
+        }
+        if !lock.waiters.is_sorted_by_key(|waiter| (waiter.converted_token.is_none(), -waiter.priority)) {
+            state
+                .record_violation(Invariant::QueueOrderIsPreserved, format!("{name} has the queue {:?}", lock.waiters));
         }
     }
     let delays = state.ghost.lock_delay_deadlines.map(|delay| delay >= Some(state.now));
@@ -137,7 +145,15 @@ pub(super) fn check_machine_invariants(context: &Context, state: &mut State, old
     }
     let changes = QueueChanges::from_events(events);
     for request in &changes.granted_requests {
-        if let Some(waiter) = find_overtaken_waiter(*request, old_view, view, &changes) {
+        let priority = plan_of(scenario, state, *request).map_or(0, |plan| plan.priority);
+        let waiters = || view.locks.iter().flat_map(|lock| &lock.waiters);
+        if waiters().any(|waiter| waiter.priority < priority) {
+            context.coverage.record(CoveragePoint::LowerPriorityOvertaken);
+        }
+        if waiters().any(|waiter| waiter.is_oversized) {
+            context.coverage.record(CoveragePoint::OversizedWaiterPassed);
+        }
+        if let Some(waiter) = find_overtaken_waiter(*request, priority, old_view, view, &changes) {
             let message = format!("{request:?} overtook {waiter:?}: {:?}", view.locks);
             state.record_violation(Invariant::QueueOrderIsPreserved, message);
         }
@@ -145,7 +161,7 @@ pub(super) fn check_machine_invariants(context: &Context, state: &mut State, old
     if let Some(message) = find_expiry_violation(scenario, view) {
         state.record_violation(Invariant::NothingOutlivesItsLease, message);
     }
-    if scenario.all_tasks_have_actors()
+    if scenario.forbids_cycles()
         && let Some(node) = deadlocks::find_cycle(&deadlocks::wait_edges(state, view))
     {
         let message = format!("{node:?} waits for itself: {:?}", view.locks);
@@ -175,7 +191,7 @@ fn is_grantable_to(lock: &LockState, waiter: &Waiter, ahead: &[Waiter]) -> bool 
     let holders = lock.holders.iter().filter(|holder| waiter.converted_token != Some(holder.token));
     let reserved = lock.reservations.iter().map(|reservation| reservation.mode);
     let occupied = holders.map(|holder| holder.mode).chain(reserved);
-    is_compatible(waiter.mode, occupied.chain(ahead.iter().map(|other| other.mode)))
+    is_compatible(waiter.mode, occupied.chain(ahead.iter().filter(|other| !other.is_oversized).map(|other| other.mode)))
 }
 
 /// The changes that one entry made to the queues.
@@ -207,6 +223,7 @@ impl QueueChanges {
 /// waiting. Conversions may go ahead of all waiters.
 fn find_overtaken_waiter(
     request: RequestKey,
+    priority: i32,
     old_view: &MachineView,
     view: &MachineView,
     changes: &QueueChanges,
@@ -215,10 +232,12 @@ fn find_overtaken_waiter(
     for (lock, before) in view.locks.iter().zip(&old_view.locks) {
         let is_new_token = |token: u64| tokens.contains(&token) && !changes.new_conversion_tokens.contains(&token);
         let Some(holder) = lock.holders.iter().find(|holder| is_new_token(holder.token)) else { continue };
+        let precedes = |waiter: &&Waiter| waiter.converted_token.is_some() || waiter.priority >= priority;
         let position = before.waiters.iter().position(|waiter| waiter.request == request);
-        let ahead = &before.waiters[..position.unwrap_or(before.waiters.len())];
+        let ahead = &before.waiters[..position.unwrap_or_else(|| before.waiters.iter().take_while(precedes).count())];
         let is_still_ahead = |waiter: &&Waiter| {
-            !changes.dequeued_requests.contains(&waiter.request)
+            !waiter.is_oversized
+                && !changes.dequeued_requests.contains(&waiter.request)
                 && ahead.iter().any(|other| other.request == waiter.request)
         };
         let waiting: Vec<&Waiter> = lock.waiters.iter().filter(is_still_ahead).collect();
@@ -245,10 +264,9 @@ fn check_rejection_is_final(state: &mut State) {
     for (key, history) in &state.ghost.requests {
         let (status, rejected) = (state.machine_state.view.request_status(*key), history.highest_rejected_attempt);
         if let Some(RequestStatus::Waiting { attempt } | RequestStatus::Granted { attempt, .. }) = status
-            && *attempt <= rejected
+            && (*attempt <= rejected || history.is_wait_cancelled)
         {
-            let message =
-                format!("attempt {attempt} of {key:?} holds or waits, although attempt {rejected} was rejected");
+            let message = format!("attempt {attempt} of {key:?} holds or waits, although it was rejected: {history:?}");
             return state.record_violation(Invariant::RejectionIsFinal, message);
         }
     }
@@ -263,11 +281,19 @@ mod tests {
     use super::*;
 
     fn holder(token: u64, mode: Mode) -> Holder {
-        Holder { token, lease: u128::from(token), mode, slot: None, actor: String::new() }
+        Holder { token, lease: u128::from(token), mode, slots: Vec::new(), actor: String::new() }
     }
 
     fn waiter(client: u8, mode: Mode) -> Waiter {
-        Waiter { request: (client, 1), mode, lease: None, actor: String::new(), converted_token: None }
+        Waiter {
+            request: (client, 1),
+            mode,
+            lease: None,
+            actor: String::new(),
+            converted_token: None,
+            priority: 0,
+            is_oversized: false,
+        }
     }
 
     fn build_view(holders: Vec<Holder>, waiters: Vec<Waiter>) -> MachineView {
@@ -313,16 +339,16 @@ mod tests {
             build_view(vec![holder(1, Mode::Shared), holder(9, Mode::Shared)], vec![waiter(2, Mode::Exclusive)]);
         after.requests = vec![((3, 1), RequestStatus::Granted { attempt: 1, tokens: vec![9] })];
         let mut changes = QueueChanges::default();
-        assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), Some((2, 1)));
+        assert_eq!(find_overtaken_waiter((3, 1), 0, &before, &after, &changes), Some((2, 1)));
         changes.dequeued_requests.push((2, 1));
         assert_eq!(
-            find_overtaken_waiter((3, 1), &before, &after, &changes),
+            find_overtaken_waiter((3, 1), 0, &before, &after, &changes),
             None,
             "the writer left the queue and rejoined"
         );
         changes.dequeued_requests.clear();
         changes.new_conversion_tokens.push(9);
-        assert_eq!(find_overtaken_waiter((3, 1), &before, &after, &changes), None, "a conversion has priority");
+        assert_eq!(find_overtaken_waiter((3, 1), 0, &before, &after, &changes), None, "a conversion has priority");
     }
 
     #[test]

@@ -9,7 +9,7 @@ use super::invariant::Invariant;
 use super::message::{MessageKind, RequestKey, session_id};
 use super::modes::is_compatible;
 use super::run::Context;
-use super::scenario::{LOCK_NAMES, Scenario};
+use super::scenario::{AcquirePlan, LOCK_NAMES, Scenario};
 use super::state::State;
 use super::view::MachineView;
 
@@ -24,10 +24,13 @@ pub(super) fn wait_edges(state: &State, view: &MachineView) -> Vec<WaitEdge> {
     let mut edges = Vec::new();
     for (lock_index, lock) in view.locks.iter().enumerate() {
         for (position, waiter) in lock.waiters.iter().enumerate() {
-            let Some(from) = node(waiter.request) else { continue };
+            let Some(from) = node(waiter.request).filter(|_| !waiter.is_oversized) else { continue };
             let holders = lock.holders.iter().filter(|holder| waiter.converted_token != Some(holder.token));
             let holders = holders.map(|holder| (holder.mode, request_of_token(view, holder.token)));
-            let ahead = lock.waiters[..position].iter().map(|other| (other.mode, Some(other.request)));
+            let ahead = lock.waiters[..position]
+                .iter()
+                .filter(|other| !other.is_oversized)
+                .map(|other| (other.mode, Some(other.request)));
             for (mode, owner) in holders.chain(ahead) {
                 let to = owner.and_then(node);
                 edges.extend(to.filter(|_| !is_compatible(waiter.mode, [mode])).map(|to| (from, to, lock_index)));
@@ -82,7 +85,7 @@ pub(super) fn check_reported_deadlock(
         return context.coverage.record(CoveragePoint::SecondUpgradeRejected);
     }
     let mut edges = wait_edges(state, view);
-    add_request_edges(state, view, (client, task), &plan.locks, converted_token, &mut edges);
+    add_request_edges(state, view, (client, task), plan, converted_token, &mut edges);
     let point = if deadlock.cycle.len() > 2 { CoveragePoint::ThreeWayDeadlock } else { CoveragePoint::Deadlock };
     context.coverage.record(point);
     if !is_reachable(&edges, (client, task), (client, task)) {
@@ -116,12 +119,12 @@ fn add_request_edges(
     state: &State,
     view: &MachineView,
     from: TaskId,
-    locks: &[(u8, Mode)],
+    plan: &AcquirePlan,
     converted_token: Option<u64>,
     edges: &mut Vec<WaitEdge>,
 ) {
     let node = |key: RequestKey| plan_indexes_of(state, key).map(|(task, _)| (key.0, task));
-    for (lock, mode) in locks {
+    for (lock, mode) in &plan.locks {
         let lock_index = usize::from(*lock);
         let (holders, waiters) = (&view.locks[lock_index].holders, &view.locks[lock_index].waiters);
         for holder in holders.iter().filter(|holder| Some(holder.token) != converted_token) {
@@ -130,8 +133,9 @@ fn add_request_edges(
         }
         for waiter in waiters.iter().filter(|waiter| !is_compatible(*mode, [waiter.mode])) {
             let Some(other) = node(waiter.request) else { continue };
-            // An upgrade goes ahead of all waiters; any other request goes behind them.
-            edges.push(if converted_token.is_some() { (other, from, lock_index) } else { (from, other, lock_index) });
+            let goes_ahead =
+                converted_token.is_some() || waiter.converted_token.is_none() && plan.priority > waiter.priority;
+            edges.push(if goes_ahead { (other, from, lock_index) } else { (from, other, lock_index) });
         }
     }
 }

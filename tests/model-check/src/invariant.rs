@@ -24,14 +24,15 @@ pub enum Invariant {
     TokensIncrease,
     /// No request stays queued unless something blocks it.
     UnblockedWaitersAreGranted,
-    /// No request is granted ahead of an earlier conflicting waiter.
+    /// Each queue is ordered by priority, and no request is granted ahead of a conflicting waiter that precedes it.
     QueueOrderIsPreserved,
     /// No waiter is granted after its wait or its session has expired.
     ExpiredWaitersAreNotGranted,
     /// Holders and waiters have live leases, everything past its deadline has expired, and no ended session is
     /// reopened.
     NothingOutlivesItsLease,
-    /// An attempt that was reported as unsuccessful never holds or waits for a lock later.
+    /// An attempt that was reported as unsuccessful never holds or waits for a lock later, nor does any attempt of a
+    /// request whose wait the operator has cancelled.
     RejectionIsFinal,
     /// A request ID takes effect at most once.
     OneEffectPerRequest,
@@ -47,7 +48,7 @@ pub enum Invariant {
     MinHoldsAreEnforced,
     /// A lock is reserved only during the minimum hold of a grant that has ended.
     ReservationsAreJustified,
-    /// A single permit gets the lowest slot that is neither held nor reserved, and keeps it. Other grants get none.
+    /// Permits get the lowest slots that are not held, reserved or excluded, and keep them. Other grants get none.
     SlotsAreUnique,
     /// A command from a correct client is never rejected as invalid, as a misuse, or as below the low-water mark.
     ValidCommandsAreAccepted,

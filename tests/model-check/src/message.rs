@@ -4,14 +4,14 @@
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, CancelAcquire, CloseLease, Command, FencingToken, ForceRelease, HeldLock, LeaseId,
-    LeaseRequest, LockRequest, LogTime, OpenSession, Operation, REQUEST_RETENTION_MS, Release, Renew, RenewLease,
-    RequestId, Wait,
+    AbandonAcquire, Acquire, CancelAcquire, CancelWaits, ChangeSetting, CloseLease, Command, FencingToken,
+    ForceRelease, HeldLock, LeaseId, LeaseRequest, LockRequest, LogTime, OpenSession, Operation, REQUEST_RETENTION_MS,
+    Release, Renew, RenewLease, RequestId, Setting, StoredLimit, Wait,
 };
 
 use super::client::CallId;
 use super::machine_state::{NAMESPACE, log_time};
-use super::scenario::{LOCK_NAMES, LeasePlan, LockIndex, Scenario};
+use super::scenario::{LOCK_A, LOCK_NAMES, LeasePlan, LockIndex, OperatorAction, Scenario};
 use super::seeded::SeededBug;
 use super::view::MachineView;
 
@@ -52,6 +52,8 @@ pub(super) enum MessageKind {
     Renew { client: u8, lease: u128, sent_at: u8 },
     /// Force-releases the grant that the client looked up.
     ForceRelease { client: u8, lock: LockIndex, token: u64 },
+    /// Counts as sent from the start.
+    Operator(OperatorAction),
 }
 
 pub(super) fn session_id(client: u8) -> LeaseId {
@@ -119,6 +121,7 @@ impl Message {
                 token: FencingToken(*token),
                 reason: "the world says so".into(),
             }),
+            MessageKind::Operator(action) => operator_operation(*action),
         };
         Command { not_after: self.call_deadline(scenario), ..Command::new(operation) }
     }
@@ -167,6 +170,7 @@ impl Message {
             actor: actor.map(Into::into),
             lock_delay_ms: scenario.steps_to_ms(lock_delay),
             min_hold_ms: scenario.steps_to_ms(min_hold),
+            priority: plan.priority,
             ..Default::default()
         })
     }
@@ -181,6 +185,23 @@ pub(super) fn open_session_operation(scenario: &Scenario, client: u8) -> Operati
         owner: format!("client-{client}"),
         metadata: String::new(),
     })
+}
+
+fn operator_operation(action: OperatorAction) -> Operation {
+    let (namespace, name) = (NAMESPACE.into(), LOCK_NAMES[usize::from(LOCK_A)].into());
+    match action {
+        OperatorAction::SetLimit { slot_count, excluded } => {
+            let limit = StoredLimit { slot_count, excluded: excluded.into_iter().collect() };
+            Operation::ChangeSetting(ChangeSetting::Set(Setting::Semaphore { namespace, name, limit }))
+        }
+        OperatorAction::UnsetLimit => {
+            let limit = StoredLimit::default();
+            Operation::ChangeSetting(ChangeSetting::Remove(Setting::Semaphore { namespace, name, limit }))
+        }
+        OperatorAction::CancelWait { client } => {
+            Operation::CancelWaits(CancelWaits { namespace, name, requests: vec![request_id((client, 1))] })
+        }
+    }
 }
 
 fn held_lock(lock: LockIndex, token: u64) -> HeldLock {

@@ -1,6 +1,6 @@
 //! Mode compatibility, implemented independently of the state machine.
 
-use leasehold_state_machine::Mode;
+use leasehold_state_machine::{Mode, StoredLimit};
 
 pub(super) fn is_compatible(mode: Mode, others: impl IntoIterator<Item = Mode>) -> bool {
     let mut others = others.into_iter();
@@ -17,9 +17,23 @@ pub(super) fn is_compatible(mode: Mode, others: impl IntoIterator<Item = Mode>) 
     }
 }
 
+/// Returns `mode` with the number of permits that the lock has, if it has a stored limit.
+pub(super) fn effective_mode(mode: Mode, stored: Option<&StoredLimit>) -> Mode {
+    match (mode, stored) {
+        (Mode::Permits { permits, .. }, Some(StoredLimit { slot_count, excluded })) => {
+            Mode::Permits { permits, limit: slot_count - excluded.len() as u32 }
+        }
+        _ => mode,
+    }
+}
+
 /// Returns whether `held` permits everything that `used` does.
 pub(super) fn is_at_least_as_strong(held: Mode, used: Mode) -> bool {
-    held == used || held == Mode::Exclusive
+    match (held, used) {
+        // A stored limit replaces the one that the client named.
+        (Mode::Permits { permits, .. }, Mode::Permits { permits: used, .. }) => permits == used,
+        _ => held == used || held == Mode::Exclusive,
+    }
 }
 
 #[cfg(test)]

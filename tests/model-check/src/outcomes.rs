@@ -10,7 +10,7 @@ use super::events::{grant_response, plan_of, respond_to_calls};
 use super::invariant::Invariant::ValidCommandsAreAccepted;
 use super::message::{Message, MessageKind, RequestKey, last_sent_call, session_id};
 use super::run::Context;
-use super::scenario::{AcquirePlan, Scenario};
+use super::scenario::{AcquirePlan, OperatorAction, Scenario};
 use super::seeded::SeededBug;
 use super::state::{RequestHistory, State};
 use super::transition::task_mut;
@@ -19,6 +19,11 @@ use super::transition::task_mut;
 pub(super) fn handle_outcome(run: &Context, state: &mut State, delivery: Delivery<'_>, outcome: &Outcome) {
     let message = delivery.message;
     match (&message.kind, outcome) {
+        (MessageKind::Operator(OperatorAction::UnsetLimit), Outcome::Rejected(Rejection::MixedPermitLimits { .. }))
+        | (MessageKind::Operator(_), Outcome::Done | Outcome::WaitsCancelled(0)) => {}
+        (MessageKind::Operator(OperatorAction::CancelWait { client }), Outcome::WaitsCancelled(1)) => {
+            state.request_history_mut((*client, 1)).is_wait_cancelled = true;
+        }
         (_, Outcome::Rejected(rejection)) => handle_rejection(run, state, message, rejection),
         (MessageKind::Acquire { .. }, _) => handle_acquire_outcome(run, state, delivery, outcome),
         (MessageKind::OpenSession { client }, Outcome::SessionOpened(opened)) => match state.client(*client).session {
@@ -101,6 +106,7 @@ fn handle_acquire_rejection(run: &Context, state: &mut State, key: RequestKey, c
             return state.record_violation(ValidCommandsAreAccepted, message);
         }
         Rejection::PermitLimitConflict { .. } => run.coverage.record(CoveragePoint::PermitLimitConflict),
+        Rejection::WaitCancelled { .. } => run.coverage.record(CoveragePoint::CancelledWaitRejected),
         Rejection::LimitReached { .. } => run.coverage.record(CoveragePoint::LimitReached),
         Rejection::NotHeld { .. } => run.coverage.record(CoveragePoint::ConversionOfLostGrant),
         _ => {}

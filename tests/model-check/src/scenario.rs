@@ -20,6 +20,20 @@ pub fn permits_mode(permits: u32) -> Mode {
     Mode::Permits { permits, limit: 2 }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub enum OperatorAction {
+    /// Stores a limit for [`LOCK_A`].
+    SetLimit {
+        slot_count: u32,
+        excluded: Option<u32>,
+    },
+    UnsetLimit,
+    /// Cancels the first request of this client, if it is queued for [`LOCK_A`].
+    CancelWait {
+        client: u8,
+    },
+}
+
 /// A bounded scenario. All times are in steps of log time.
 #[derive(Debug, Clone)]
 pub struct Scenario {
@@ -28,6 +42,8 @@ pub struct Scenario {
     pub clients: Vec<ClientPlan>,
     /// If set, the scenario models the calls of a repeated `Lock` instead of `clients`.
     pub repeated_lock: Option<RepeatedLockPlan>,
+    /// What an operator may do, at any time and any number of times.
+    pub operator_actions: Vec<OperatorAction>,
     /// Total number of steps by which time can advance.
     pub steps_max: u8,
     /// Milliseconds of log time per step.
@@ -54,6 +70,7 @@ impl Scenario {
             name,
             clients,
             repeated_lock: None,
+            operator_actions: Vec::new(),
             steps_max,
             step_ms: 10,
             commands_advance_time: false,
@@ -74,6 +91,11 @@ impl Scenario {
     pub fn require_coverage(mut self, points: &[CoveragePoint]) -> Self {
         self.required_coverage.extend_from_slice(points);
         self
+    }
+
+    #[must_use]
+    pub fn with_operator(self, actions: &[OperatorAction]) -> Self {
+        Self { operator_actions: actions.to_vec(), ..self }
     }
 
     #[must_use]
@@ -124,10 +146,12 @@ impl Scenario {
         self.bounds.expiries_per_entry_max < Bounds::default().expiries_per_entry_max
     }
 
-    /// Returns whether every request has an actor, in which case every deadlock must be detected.
+    /// Returns whether no cycle of waits may ever exist. If every request has an actor, every deadlock must be detected.
+    /// If no task holds a lock while it waits, the order of the queues must prevent them (M11).
     #[must_use]
-    pub fn all_tasks_have_actors(&self) -> bool {
-        self.clients.iter().flat_map(|client| &client.tasks).all(|task| task.actor.is_some())
+    pub fn forbids_cycles(&self) -> bool {
+        let tasks = || self.clients.iter().flat_map(|client| &client.tasks);
+        tasks().all(|task| task.actor.is_some()) || tasks().all(|task| task.acquires.len() == 1)
     }
 
     pub(super) fn acquire_plan(&self, client: u8, task: u8, acquire_index: u8) -> &AcquirePlan {
@@ -183,6 +207,7 @@ pub struct AcquirePlan {
     pub lock_delay_steps: u8,
     /// The minimum hold, in steps. See [`leasehold_state_machine::Acquire::min_hold_ms`].
     pub min_hold_steps: u8,
+    pub priority: i32,
     pub may_cancel: bool,
     /// Whether a call may be aborted. The node then cancels the attempt, and the client sends the next one to another
     /// node.
@@ -260,6 +285,7 @@ impl AcquirePlan {
             attempts_max: 1,
             lock_delay_steps: 0,
             min_hold_steps: 0,
+            priority: 0,
             may_cancel: false,
             may_abort: false,
             sends_per_attempt_max: 0,
@@ -302,6 +328,11 @@ impl AcquirePlan {
     #[must_use]
     pub fn with_min_hold(self, min_hold_steps: u8) -> Self {
         Self { min_hold_steps, ..self }
+    }
+
+    #[must_use]
+    pub fn with_priority(self, priority: i32) -> Self {
+        Self { priority, ..self }
     }
 
     #[must_use]

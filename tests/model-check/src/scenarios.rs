@@ -6,7 +6,9 @@ use leasehold_state_machine::{Mode, REQUEST_RETENTION_MS, UNSERVED_MS_MAX};
 
 use super::coverage::CoveragePoint::{self, *};
 use super::lock_calls::RepeatedLockPlan;
-use super::scenario::{AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LockIndex, SHARED, Scenario, permits_mode};
+use super::scenario::{
+    AcquirePlan, ClientPlan, EXCLUSIVE, LOCK_A, LOCK_B, LockIndex, OperatorAction, SHARED, Scenario, permits_mode,
+};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ScenarioSize {
@@ -47,6 +49,11 @@ pub fn all_scenarios(size: ScenarioSize) -> Vec<Scenario> {
         force_releases(size),
         min_holds(size),
         slots(size),
+        priorities(size),
+        priority_deadlocks(size),
+        changing_pool(size),
+        oversized_waiter(size),
+        cancelled_wait(size),
         full_queue(size),
         deferred_expiry(size),
         low_water_marks(size),
@@ -389,6 +396,76 @@ pub fn slots(size: ScenarioSize) -> Scenario {
     let acquires = [permit(0).with_min_hold(1).allow_release(), permit(size.pick(0, 1)).allow_release(), permit(2)];
     let points = [HeldSlotSkipped, ReservedSlotSkipped, LowerSlotReused, GrantAfterReservation];
     Scenario::new("slots", size.pick(2, 3), acquires.map(client).into()).require_coverage(&points)
+}
+
+/// Requests for both locks, in either order and with different priorities, arrive in every order. They have no actors,
+/// so only the order of the queues keeps them from waiting for each other (M11).
+fn priorities(size: ScenarioSize) -> Scenario {
+    let client = |locks: &[(LockIndex, Mode)], priority| {
+        ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(locks, 1, 3).with_priority(priority)])
+    };
+    let mut clients = vec![
+        client(&[(LOCK_A, EXCLUSIVE), (LOCK_B, SHARED)], 0),
+        client(&[(LOCK_B, EXCLUSIVE), (LOCK_A, SHARED)], 1),
+        client(&[(LOCK_A, SHARED), (LOCK_B, EXCLUSIVE)], -1),
+    ];
+    clients.extend(size.pick(None, Some(client(&[(LOCK_B, SHARED)], 1))));
+    Scenario::new("priorities", size.pick(3, 2), clients).require_coverage(&[LowerPriorityOvertaken, GrantAfterWait])
+}
+
+/// A request that holds nothing closes a cycle by overtaking a waiter that holds its other lock.
+fn priority_deadlocks(size: ScenarioSize) -> Scenario {
+    let nested = vec![in_session(LOCK_A, EXCLUSIVE, 2), in_session(LOCK_B, EXCLUSIVE, 2).requires_held_lock()];
+    let both = AcquirePlan::in_session(&[(LOCK_A, EXCLUSIVE), (LOCK_B, EXCLUSIVE)], 2).with_priority(1);
+    let clients = [nested, vec![both], vec![in_session(LOCK_B, EXCLUSIVE, 2).allow_release()]];
+    let clients = clients.into_iter().map(|acquires| ClientPlan::with_actors(3, vec![("task", acquires)])).collect();
+    Scenario::new("priority deadlocks", size.pick(0, 1), clients).require_coverage(&[Deadlock, LowerPriorityOvertaken])
+}
+
+/// An operator grows, shrinks and pauses a pool, and takes a slot out of service, while requests name different limits.
+fn changing_pool(size: ScenarioSize) -> Scenario {
+    let client = |permits, limit| {
+        ClientPlan::without_session(vec![dedicated(LOCK_A, Mode::Permits { permits, limit }, 3, 3).allow_release()])
+    };
+    let set = |slot_count, excluded| OperatorAction::SetLimit { slot_count, excluded };
+    Scenario::new("changing pool", size.pick(0, 1), vec![client(1, 3), client(1, 4), client(2, 3)])
+        .with_operator(&[set(0, None), set(3, Some(0)), set(3, None), OperatorAction::UnsetLimit])
+        .require_coverage(&[
+            ExcludedSlotSkipped,
+            SlotDraining,
+            OversizedWaiterPassed,
+            PermitLimitConflict,
+            GrantAfterWait,
+        ])
+}
+
+/// A request that is too large for a pool is passed on its other lock, and has its position back once the pool grows.
+fn oversized_waiter(size: ScenarioSize) -> Scenario {
+    let client = |locks: &[(LockIndex, Mode)]| {
+        ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(locks, 3, 3).allow_release()])
+    };
+    let clients = vec![
+        client(&[(LOCK_A, permits_mode(2)), (LOCK_B, EXCLUSIVE)]),
+        client(&[(LOCK_B, SHARED)]),
+        client(&[(LOCK_B, SHARED), (LOCK_A, permits_mode(1))]),
+    ];
+    let set = |slot_count| OperatorAction::SetLimit { slot_count, excluded: None };
+    Scenario::new("oversized waiter", size.pick(0, 1), clients)
+        .with_operator(&[set(1), set(2)])
+        .require_coverage(&[OversizedWaiterPassed, GrantAfterWait])
+}
+
+/// An operator cancels a request whose client retries, aborts and cancels its calls.
+fn cancelled_wait(size: ScenarioSize) -> Scenario {
+    let waiter = dedicated(LOCK_A, EXCLUSIVE, 2, 1).with_attempts(size.pick(2, 3)).allow_abort().allow_cancel();
+    let clients = [waiter, dedicated(LOCK_A, EXCLUSIVE, 2, 0).allow_release()];
+    Scenario::new(
+        "cancelled wait",
+        2,
+        clients.into_iter().map(|plan| ClientPlan::without_session(vec![plan])).collect(),
+    )
+    .with_operator(&[OperatorAction::CancelWait { client: 0 }])
+    .require_coverage(&[CancelledWaitRejected, GrantAfterWait])
 }
 
 /// A queue that is limited to one waiter.

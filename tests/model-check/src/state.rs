@@ -54,6 +54,8 @@ pub(super) struct RequestHistory {
     pub(super) granted_attempt: Option<u32>,
     /// Whether a cancel undid the last grant.
     pub(super) is_grant_cancelled: bool,
+    /// Whether the operator has cancelled its wait.
+    pub(super) is_wait_cancelled: bool,
     /// Calls whose nodes have seen the request queued or granted. If such a call is aborted, its node must abandon the
     /// wait or grant.
     pub(super) abandonable_calls: BTreeSet<CallId>,
@@ -82,11 +84,12 @@ impl State {
             let session = plan.session.filter(|session| session.initially_open)?;
             Some((client, session.ttl_steps.min(scenario.steps_max)))
         });
+        let operator_message = |action: &_| Message { sent_at: 0, kind: MessageKind::Operator(*action) };
         Self {
             machine_state: machine_state::initial_state(run),
             now: 0,
             clients: clients.map(Arc::new).collect(),
-            sent_messages: Arc::default(),
+            sent_messages: Arc::new(scenario.operator_actions.iter().map(operator_message).collect()),
             ghost: Arc::new(GhostState { session_deadlines: open_sessions.collect(), ..GhostState::default() }),
             violation: None,
         }

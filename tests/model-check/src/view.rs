@@ -1,17 +1,20 @@
 //! A view of the state machine through its public read API, which is all that the invariant checks use.
 
 use leasehold_state_machine::{
-    HolderView, LeaseId, LossReason, Mode, RequestView, ReservationView, StateMachine, WaiterView,
+    HolderView, LeaseId, LossReason, Mode, RequestView, ReservationView, StateMachine, StoredLimit, WaiterView,
 };
 
 use super::machine_state::NAMESPACE;
 use super::message::{RequestKey, request_id, request_key, session_id};
+use super::modes::{effective_mode, is_compatible};
 use super::scenario::{LOCK_NAMES, Scenario};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct MachineView {
-    /// In the order of [`LOCK_NAMES`].
+    /// In the order of [`LOCK_NAMES`]. A stored limit replaces the limit in the modes of holders and waiters.
     pub(super) locks: [LockState; LOCK_NAMES.len()],
+    /// In the order of [`LOCK_NAMES`].
+    pub(super) stored_limits: [Option<StoredLimit>; LOCK_NAMES.len()],
     pub(super) requests: Vec<(RequestKey, RequestStatus)>,
     /// The live leases of holders and waiters, and the open sessions.
     pub(super) leases: Vec<u128>,
@@ -34,7 +37,7 @@ pub(super) struct Holder {
     pub(super) token: u64,
     pub(super) lease: u128,
     pub(super) mode: Mode,
-    pub(super) slot: Option<u32>,
+    pub(super) slots: Vec<u32>,
     /// Empty if the holder has no actor.
     pub(super) actor: String,
 }
@@ -48,6 +51,9 @@ pub(super) struct Waiter {
     /// Empty if the waiter has no actor.
     pub(super) actor: String,
     pub(super) converted_token: Option<u64>,
+    pub(super) priority: i32,
+    /// Whether it requests more permits of any lock than the lock has.
+    pub(super) is_oversized: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,32 +77,41 @@ impl MachineView {
 /// Builds the view by looking up each of the scenario's locks and requests.
 pub(super) fn read_view(scenario: &Scenario, machine: &StateMachine) -> MachineView {
     let mut machine_view = MachineView::default();
-    for (lock, name) in machine_view.locks.iter_mut().zip(LOCK_NAMES) {
+    for ((lock, stored), name) in machine_view.locks.iter_mut().zip(&mut machine_view.stored_limits).zip(LOCK_NAMES) {
         let Some(lock_view) = machine.get_lock(NAMESPACE, name) else { continue };
         assert_eq!(lock_view.waiter_count, lock_view.waiters.len(), "small queues are listed in full");
+        *stored = lock_view.semaphore.map(|semaphore| semaphore.limit);
         let to_holder = |h: &HolderView| Holder {
             token: h.token.0,
             lease: h.lease.0,
-            mode: h.mode,
-            slot: h.slot,
+            mode: effective_mode(h.mode, stored.as_ref()),
+            slots: h.slots.clone(),
             actor: h.actor.clone(),
         };
         let to_waiter = |w: &WaiterView| Waiter {
             request: request_key(w.request),
-            mode: w.mode,
+            mode: effective_mode(w.mode, stored.as_ref()),
             lease: w.lease.map(|lease| lease.0),
             actor: w.actor.clone(),
             converted_token: w.converted_token.map(|token| token.0),
+            priority: w.priority,
+            is_oversized: false,
         };
         lock.holders = lock_view.holders.iter().map(to_holder).collect();
         lock.waiters = lock_view.waiters.iter().map(to_waiter).collect();
         lock.reservations = lock_view.reservations;
     }
+    let waiters = machine_view.locks.iter().flat_map(|lock| &lock.waiters);
+    let oversized: Vec<RequestKey> =
+        waiters.filter(|waiter| !is_compatible(waiter.mode, [])).map(|w| w.request).collect();
+    for waiter in machine_view.locks.iter_mut().flat_map(|lock| &mut lock.waiters) {
+        waiter.is_oversized = oversized.contains(&waiter.request);
+    }
     for (client, plan) in (0..).zip(&scenario.clients) {
         let acquire_count: usize = plan.tasks.iter().map(|task| task.acquires.len()).sum();
         for counter in 1..=acquire_count as u8 {
             let status = match machine.request_status(request_id((client, counter))) {
-                RequestView::Unknown => continue,
+                RequestView::Unknown | RequestView::Cancelled(_) => continue,
                 RequestView::Waiting { attempt } => RequestStatus::Waiting { attempt },
                 RequestView::Granted { attempt, grant: granted } => RequestStatus::Granted {
                     attempt,

@@ -48,6 +48,8 @@ enum Permission {
     ModifyLease(LeaseId),
     RenewOrRelease(LeaseId),
     CancelRequest(RequestId),
+    /// Cancel this waiter for good.
+    CancelWaiter(u64),
 }
 
 impl AccessTable {
@@ -181,8 +183,15 @@ impl Model {
                 Setting::Tracked(pattern) if self.level >= LEVEL_PATTERN_STATES => {
                     vec![role(Role::Admin, &pattern.namespace)]
                 }
+                Setting::Semaphore { namespace, .. } => vec![role(Role::Admin, namespace)],
                 _ => vec![role(Role::Admin, "*")],
             },
+            Operation::CancelWaits(cancel) => {
+                let waiters = cancel.requests.iter().filter_map(|id| self.waiter_to_cancel(cancel, *id));
+                std::iter::once(role(Role::Use, &cancel.namespace))
+                    .chain(waiters.map(Permission::CancelWaiter))
+                    .collect()
+            }
             Operation::SetRedisMove(change) => vec![role(Role::Admin, &change.record.namespace)],
             Operation::CloseLease(close) => vec![Permission::RenewOrRelease(close.lease)],
             Operation::CancelAcquire(cancel) => vec![Permission::CancelRequest(cancel.request)],
@@ -222,6 +231,10 @@ impl Model {
                 self.check_owner(lease_row.acquired_by, &lease_row.namespace, is_renew_or_release)
             }
             Permission::CancelRequest(request) => self.check_cancel(*request),
+            Permission::CancelWaiter(waiter_id) => {
+                let waiter = &self.tables.waiters[waiter_id];
+                self.check_owner(waiter.acquired_by, &waiter.claim.namespace, false)
+            }
         }
     }
 

@@ -38,6 +38,9 @@ impl Model {
         if self.is_body_mismatch(&record, acquire) {
             return Outcome::Rejected(Rejection::BodyMismatch);
         }
+        if let Some(rejection) = self.reject_if_cancelled(id) {
+            return rejection;
+        }
         let cancelled =
             matches!(&record.state, RequestState::Ended { outcome, .. } if outcome.reason == LossReason::Cancelled);
         if acquire.attempt < record.attempt && !cancelled {
@@ -158,8 +161,6 @@ impl Model {
     /// Grants or queues a request that has passed all checks.
     fn grant_or_enqueue(&mut self, acquire: &Acquire, claim: Claim, is_grantable: bool) -> Outcome {
         let id = acquire.request;
-        let is_upgrade = claim.converted_token().is_some();
-        let ahead = if is_upgrade { 0 } else { self.longest_queue_len(&claim) };
         self.record_attempt(acquire, RequestState::Waiting(0));
         if is_grantable {
             self.grant_claim(&claim, None, self.owner_identity());
@@ -170,10 +171,10 @@ impl Model {
         let deadline = self.now + wait_ms;
         let waiter =
             Waiter { claim, queued_at: self.now, deadline, acquired_by: self.owner_identity(), serving_node: None };
-        let waiter_id = self.tables.add_waiter(waiter, is_upgrade);
+        let waiter_id = self.tables.add_waiter(waiter);
         self.tables.set_request_state(id, RequestState::Waiting(waiter_id));
         self.emit_queued(acquire, waiter_id);
-        Outcome::Queued(QueueOutcome { ahead, deadline: LogTime(deadline) })
+        self.queued_outcome(waiter_id)
     }
 
     /// Builds a claim from the request's fields alone.
@@ -188,6 +189,7 @@ impl Model {
             principal: self.principal_name(),
             lock_delay_ms: acquire.lock_delay_ms,
             min_hold_ms: acquire.min_hold_ms,
+            priority: acquire.priority,
             value: acquire.value.clone(),
             lease_target: match acquire.lease {
                 LeaseRequest::Dedicated { ttl_ms } => LeaseTarget::Dedicated { ttl_ms },
@@ -243,20 +245,16 @@ impl Model {
         Ok(())
     }
 
-    /// Rejects a permit limit that differs from the lock's current one.
+    /// Rejects a permit limit that differs from the lock's current one, unless a limit is stored.
     fn check_permit_limit(&self, claim: &Claim) -> Option<Outcome> {
         for lock in &claim.locks {
             let Mode::Permits { limit: requested, .. } = lock.mode else { continue };
             let key = (claim.namespace.clone(), lock.name.clone());
-            let occupants = self.tables.occupants(&key).map(|(_, grant)| grant.mode);
-            let waiters = self.tables.queue(&key).map(|(_, waiter)| waiter.claim.mode_for(&key.1));
-            for mode in occupants.chain(waiters) {
-                if let Mode::Permits { limit, .. } = mode
-                    && limit != requested
-                {
-                    let name = lock.name.clone();
-                    return Some(Outcome::Rejected(Rejection::PermitLimitConflict { name, limit, requested }));
-                }
+            if self.stored_limit(&key).is_none()
+                && let Some(limit) = self.requested_limits(&key).find(|limit| *limit != requested)
+            {
+                let name = lock.name.clone();
+                return Some(Outcome::Rejected(Rejection::PermitLimitConflict { name, limit, requested }));
             }
         }
         None

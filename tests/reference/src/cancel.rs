@@ -29,6 +29,9 @@ impl Model {
             self.update_low_water_mark(id.client, 0);
             return Outcome::Cancelled(CancelOutcome::NotFound);
         };
+        if self.cancellation_of(id).is_some() {
+            return Outcome::Cancelled(CancelOutcome::NotFound);
+        }
         if attempt < record.attempt {
             return Outcome::Cancelled(CancelOutcome::Superseded);
         }

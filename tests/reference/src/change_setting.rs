@@ -1,7 +1,7 @@
-//! `ChangeSetting`: Redis databases, tracked patterns and rate limits (M112).
+//! `ChangeSetting`: Redis databases, tracked patterns and rate limits (M112). See also `semaphores`.
 
 use leasehold_state_machine::{
-    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_DAPR_APP_IDS, LEVEL_METRICS_KEY, LEVEL_SETTINGS,
+    ACCESS_NAME_BYTES_MAX, ChangeSetting, LEVEL_DAPR_APP_IDS, LEVEL_METRICS_KEY, LEVEL_SETTINGS, LEVEL_STORED_LIMITS,
     LEVEL_UNMAP_LOCK_DELAYS, NAMESPACE_BYTES_MAX, Outcome, Setting,
 };
 
@@ -13,6 +13,7 @@ pub(crate) fn level_of(setting: &Setting) -> u32 {
     match setting {
         Setting::MetricsKey(_) => LEVEL_METRICS_KEY,
         Setting::DaprAppIdRequired => LEVEL_DAPR_APP_IDS,
+        Setting::Semaphore { .. } => LEVEL_STORED_LIMITS,
         Setting::RedisDatabase { .. } | Setting::Tracked(_) | Setting::RateLimit { .. } => LEVEL_SETTINGS,
     }
 }
@@ -29,6 +30,9 @@ impl Model {
             .chain(rate_limits.map(|(principal, per_second)| Setting::RateLimit { principal, per_second }))
             .chain(self.metrics_key.map(Setting::MetricsKey))
             .chain(self.is_dapr_app_id_required.then_some(Setting::DaprAppIdRequired))
+            .chain(self.semaphores.clone().into_iter().filter_map(|((namespace, name), semaphore)| {
+                Some(Setting::Semaphore { namespace, name, limit: semaphore.limit? })
+            }))
             .collect()
     }
 
@@ -89,6 +93,12 @@ impl Model {
             }
             ChangeSetting::Remove(Setting::RateLimit { principal, .. }) => {
                 self.rate_limits.remove(principal);
+            }
+            ChangeSetting::Set(Setting::Semaphore { namespace, name, limit }) => {
+                return self.set_stored_limit((namespace.clone(), name.clone()), limit);
+            }
+            ChangeSetting::Remove(Setting::Semaphore { namespace, name, .. }) => {
+                return self.unset_stored_limit((namespace.clone(), name.clone()));
             }
             ChangeSetting::Set(Setting::MetricsKey(key)) => self.metrics_key = self.metrics_key.or(Some(*key)),
             ChangeSetting::Remove(Setting::MetricsKey(_)) => self.metrics_key = None,

@@ -1,7 +1,7 @@
 //! Deadlock detection by definition: builds the whole wait-for graph and searches it.
 //!
 //! Nodes are (lease, actor) pairs. Each waiting request with an actor has an edge to every conflicting holder and
-//! earlier waiter that has an actor. A request closes a cycle if the cycle uses one of its new edges. For an upgrade,
+//! waiter ahead of it that has an actor, unless one of the two is oversized. A request closes a cycle if the cycle uses one of its new edges. For an upgrade,
 //! any cycle through its actor counts: the other waiters now wait for it, and an actor with several concurrent requests
 //! may already be in a cycle (see `machine/deadlock.rs` in the state machine).
 
@@ -30,7 +30,7 @@ impl Model {
     /// Returns the cycle that a request would close by waiting. Returns the cycle that the real state machine reported
     /// if that is valid, and otherwise a shortest one.
     pub(crate) fn find_deadlock(&self, claim: &Claim) -> Option<Deadlock> {
-        let start = self.actor_ref_of(claim)?;
+        let start = self.actor_ref_of(claim).filter(|_| !self.is_oversized(self.tables.next_waiter_id(), claim))?;
         let graph = self.build_wait_graph(claim);
         let is_upgrade = claim.converted_token().is_some();
         let shortest = find_shortest_cycle(&graph, &start, is_upgrade)?;
@@ -49,20 +49,20 @@ impl Model {
         Some(Deadlock { cycle: vec![deadlock_step(claim, &key.1), deadlock_step(&other.claim, &key.1)], more: 0 })
     }
 
-    /// Builds the graph with the new request at the back of its queues, or at the front if it is an upgrade.
+    /// Builds the graph with the new request in its queues.
     fn build_wait_graph(&self, new: &Claim) -> WaitGraph {
         let mut graph = WaitGraph::new();
         let mut locks: BTreeSet<LockKey> = self.tables.contended_locks.clone();
         locks.extend(new.lock_keys());
         for key in locks {
-            let waiting = self.tables.queue(&key).filter(|(_, waiter)| waiter.deadline >= self.now);
+            let waiting = self.active_queue(&key).filter(|(_, waiter)| waiter.deadline >= self.now);
             let mut queue: VecDeque<&Claim> = waiting.map(|(_, waiter)| &waiter.claim).collect();
             if new.lock_keys().any(|requested| requested == key) {
-                if new.converted_token().is_some() { queue.push_front(new) } else { queue.push_back(new) }
+                queue.insert(queue.partition_point(|queued| queued.is_ahead_of_new(new)), new);
             }
             for (position, waiting) in queue.iter().enumerate() {
                 let Some(from) = self.actor_ref_of(waiting) else { continue };
-                let mode = waiting.mode_for(&key.1);
+                let mode = self.effective_mode(&key, waiting.mode_for(&key.1));
                 let is_alive = |lease: LeaseId| self.tables.leases[&lease].deadline >= self.now;
                 let holders = self.tables.holders(&key).filter(|(token, _)| Some(*token) != waiting.converted_token());
                 let holders = holders.filter(|(_, grant)| is_alive(grant.lease));
@@ -74,7 +74,7 @@ impl Model {
                 let is_own_earlier_wait =
                     |target: &ActorRef| waiting.request == new.request && from.0 == HOLD_ACTOR_SCOPE && *target == from;
                 let ahead = ahead.filter(|(_, target)| !is_own_earlier_wait(target));
-                for (_, target) in holders.chain(ahead).filter(|(other, _)| !are_compatible(mode, *other)) {
+                for (_, target) in holders.chain(ahead).filter(|(other, _)| !are_compatible(*other, mode)) {
                     let is_from_new_request = waiting.request == new.request;
                     let step = DeadlockStep { lease: from.0, ..deadlock_step(waiting, &key.1) };
                     let edge = WaitEdge { step, target, is_from_new_request };

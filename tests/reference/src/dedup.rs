@@ -1,8 +1,8 @@
 //! Request deduplication: a record for each request, and a low-water mark for each client instance.
 
 use leasehold_state_machine::{
-    Acquire, Attempt, Bounds, EndedOutcome, LEVEL_HOLD_SEND_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome,
-    REQUEST_RETENTION_MS, RequestId, Wait,
+    Acquire, Attempt, Bounds, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndedOutcome,
+    LEVEL_HOLD_SEND_ORDER, LEVEL_RESEND_TRACKING, LeaseRequest, Outcome, REQUEST_RETENTION_MS, RequestId, Wait,
 };
 
 use crate::rows::{LowWaterMark, RequestBody, RequestRecord, RequestState};
@@ -33,6 +33,17 @@ impl Model {
 
     pub(crate) fn retention_deadline(&self) -> u64 {
         self.now + REQUEST_RETENTION_MS
+    }
+
+    /// Returns the deadline of a record that is retained for an hour while the table has room.
+    pub(crate) fn long_retention_deadline(&self, id: RequestId) -> u64 {
+        let has_room = self.tables.requests.len() < self.bounds.requests_max / EARLY_RELEASE_CAPACITY_DIVISOR;
+        let before = self.tables.requests.get(&id).and_then(|record| record.state.retention_deadline());
+        if has_room {
+            self.now + EARLY_RELEASE_RETENTION_MS
+        } else {
+            self.retention_deadline().max(before.unwrap_or(0))
+        }
     }
 
     pub(crate) fn ended_state(&self, outcome: EndedOutcome) -> RequestState {

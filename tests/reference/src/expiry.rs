@@ -93,9 +93,9 @@ impl Model {
             }
         }
         let is_blocked = self.tables.lock_delays.contains_key(key)
-            || !is_compatible(self.tables.occupants(key).map(|(_, grant)| grant.mode), mode);
+            || !is_compatible(self.tables.occupants(key).map(|(_, grant)| grant.mode), self.effective_mode(key, mode));
         let (upgrades, queue): (Vec<_>, Vec<_>) =
-            self.tables.queue(key).partition(|(_, waiter)| waiter.claim.converted_token().is_some());
+            self.active_queue(key).partition(|(_, waiter)| waiter.claim.converted_token().is_some());
         let first = if is_blocked { 0 } else { self.bounds.expiry_checks_per_lock_max };
         let upgrades: Vec<u64> = upgrades.iter().map(|(waiter_id, _)| *waiter_id).collect();
         let waiter_ids: Vec<u64> = queue.iter().take(first).map(|(waiter_id, _)| *waiter_id).collect();

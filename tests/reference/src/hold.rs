@@ -1,9 +1,9 @@
 //! `Hold` and `EndHold`. A hold is an acquire that the client repeats for as long as it needs the locks.
 
 use leasehold_state_machine::{
-    Acquire, Attempt, DenialReason, EARLY_RELEASE_CAPACITY_DIVISOR, EARLY_RELEASE_RETENTION_MS, EndHold, EndedOutcome,
-    FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOCK_CALLS, LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS,
-    LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome, RenewLease, RenewOutcome, RequestId, Wait,
+    Acquire, Attempt, DenialReason, EndHold, EndedOutcome, FencingToken, Hold, LEVEL_HOLD_SEND_ORDER, LEVEL_LOCK_CALLS,
+    LEVEL_LOWERED_LIMITS, LEVEL_REPORTED_SUCCESS, LeaseRequest, LossReason, Outcome, Rejection, ReleaseOutcome,
+    RenewLease, RenewOutcome, RequestId, Wait,
 };
 
 use crate::rows::{LeaseTarget, RequestBody, RequestRecord, RequestState};
@@ -91,6 +91,9 @@ impl Model {
     /// Handles a repeated request for a hold that has not been granted. `attempt` carries the client's send number. A
     /// request with a lower number than the recorded one is stale and cannot change the outcome.
     fn handle_resent_hold(&mut self, acquire: &Acquire, ttl_ms: u64, record: &RequestRecord) -> Outcome {
+        if let Some(rejection) = self.reject_if_cancelled(acquire.request) {
+            return rejection;
+        }
         if acquire.attempt == Attempt::MAX {
             return invalid_field("send");
         }
@@ -206,16 +209,9 @@ impl Model {
     /// Records that a hold has ended. No later attempt can supersede a record with the maximum attempt number.
     fn record_hold_end(&mut self, id: RequestId, attempt: Attempt, body: Option<RequestBody>, outcome: EndedOutcome) {
         if self.low_water_mark_above(id).is_none() {
-            let mut retention_deadline = self.retention_deadline();
-            if body.is_none() && self.level >= LEVEL_HOLD_SEND_ORDER {
-                let has_room = self.tables.requests.len() < self.bounds.requests_max / EARLY_RELEASE_CAPACITY_DIVISOR;
-                let before = self.tables.requests.get(&id).and_then(|record| record.state.retention_deadline());
-                retention_deadline = if has_room {
-                    self.now + EARLY_RELEASE_RETENTION_MS
-                } else {
-                    retention_deadline.max(before.unwrap_or(0))
-                };
-            }
+            let is_early = body.is_none() && self.level >= LEVEL_HOLD_SEND_ORDER;
+            let retention_deadline =
+                if is_early { self.long_retention_deadline(id) } else { self.retention_deadline() };
             let state = RequestState::Ended { outcome, retention_deadline };
             self.upsert_request(id, attempt, body, state);
         }

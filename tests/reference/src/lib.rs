@@ -11,6 +11,7 @@
 mod access;
 mod acquire;
 mod cancel;
+mod cancel_waits;
 mod change_setting;
 mod deadlock;
 mod dedup;
@@ -25,6 +26,7 @@ mod queue;
 mod redis_moves;
 mod renew;
 mod rows;
+mod semaphores;
 mod sessions;
 mod settings;
 mod tables;
@@ -39,11 +41,11 @@ pub use queue::{are_compatible, is_compatible};
 
 use leasehold_state_machine::{
     Batch, Bounds, ChangeSetting, Command, EntryId, Event, EventKind, LEVEL_ACCESS, LEVEL_ACCESS_VERSIONS,
-    LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_LOCK_CALLS, LEVEL_MIN,
-    LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS, LEVEL_REDIS_MOVES,
-    LEVEL_RENEWAL_COUNTS, LEVEL_REPORTED_SUCCESS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE, LEVEL_SETTINGS,
-    LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LockCall, LogTime, Mode, Operation, Outcome, RedisMove,
-    Rejection, Revision,
+    LEVEL_CANCELLED_WAITS, LEVEL_CHANGE_LIMITS, LEVEL_EXIT_STATUS, LEVEL_GRANT_UPDATES, LEVEL_HOLDS, LEVEL_LOCK_CALLS,
+    LEVEL_MIN, LEVEL_MIN_HOLD, LEVEL_PATTERN_STATES, LEVEL_PRIORITIES, LEVEL_RAISE_COUNTERS, LEVEL_RAISE_TOKENS,
+    LEVEL_REDIS_MOVES, LEVEL_RENEWAL_COUNTS, LEVEL_REPORTED_SUCCESS, LEVEL_RESEND_TRACKING, LEVEL_RESTORE,
+    LEVEL_SETTINGS, LEVEL_SHORTEN_GRACE_PERIOD, LeaseRequest, Limits, LockCall, LogTime, Mode, Operation, Outcome,
+    RedisMove, Rejection, Revision,
 };
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -78,6 +80,7 @@ pub struct Model {
     /// By namespace and user.
     redis_moves: BTreeMap<(String, String), RedisMove>,
     rate_limits: BTreeMap<String, u32>,
+    semaphores: BTreeMap<rows::LockKey, semaphores::Semaphore>,
     metrics_key: Option<[u8; 32]>,
     is_dapr_app_id_required: bool,
     tracking: tracking::Tracking,
@@ -93,6 +96,8 @@ pub struct Model {
     /// How much extra work the current entry may still do, such as granting waiters and expiring what its commands
     /// access.
     side_effect_budget: usize,
+    /// How many locks of waiters the current entry may still adjust to stored limits.
+    adjustment_budget: usize,
     /// Events of the entry being applied.
     events: Vec<Event>,
     /// The state machine's outcome for the command being applied.
@@ -119,6 +124,7 @@ impl Model {
             redis_databases: BTreeMap::new(),
             redis_moves: BTreeMap::new(),
             rate_limits: BTreeMap::new(),
+            semaphores: BTreeMap::new(),
             metrics_key: None,
             is_dapr_app_id_required: false,
             tracking: tracking::Tracking::default(),
@@ -128,6 +134,7 @@ impl Model {
             call: None,
             release_times: BTreeMap::new(),
             side_effect_budget: 0,
+            adjustment_budget: 0,
             events: Vec::new(),
             observed_outcome: None,
         }
@@ -141,6 +148,7 @@ impl Model {
             self.now = self.now.max(batch.time.0);
         }
         self.side_effect_budget = self.bounds.side_effects_per_entry_max;
+        self.adjustment_budget = self.bounds.side_effects_per_entry_max;
         // Raise the counters first, so that grants caused by this entry's expiries already get new tokens.
         if let [first, ..] = &batch.commands[..]
             && matches!(first.operation, Operation::RaiseCounters(_) | Operation::RaiseTokens { .. })
@@ -153,6 +161,7 @@ impl Model {
             self.apply_command(last);
         }
         self.expire_overdue(&batch.commands);
+        self.continue_adjustments();
         self.grant_unblocked_waiters();
         let mut outcomes = Vec::new();
         for (index, command) in batch.commands.iter().enumerate() {
@@ -208,6 +217,7 @@ impl Model {
             Operation::Hold(hold) => self.hold(hold),
             Operation::EndHold(end) => self.end_hold(*end),
             Operation::AbandonHolds(holds) => self.abandon_holds(holds),
+            Operation::CancelWaits(cancel) => self.cancel_waits(cancel),
             Operation::RaiseCounters(raise) => self.raise_counters(raise.minimum),
             Operation::RaiseTokens { minimum } => self.raise_tokens(*minimum),
             Operation::ShortenGracePeriod(shorten) => self.shorten_grace_period(shorten.until.0),
@@ -240,11 +250,14 @@ fn exit_status_of(operation: &Operation) -> Option<i32> {
 /// individual limit changes, detection of stale exact renewals, restores, access control and holds. Level 4 adds
 /// raising the counters. Level 5 adds the minimum hold, grant updates and settings. Level 6 adds exit statuses, and the
 /// states of patterns in a restore. Level 7 adds moves from and to a Redis. Level 8 adds raising the tokens alone, and
-/// finished moves. Level 9 adds conditional changes of access, and the exit status 0. Level 10 adds `Lock` calls, and
-/// the release of a hold that names a token.
+/// finished moves. Level 9 adds conditional changes of access, and the exit status 0. Level 10 adds `Lock` calls,
+/// the release of a hold that names a token, stored limits, priorities and cancelled waits.
 fn required_level(operation: &Operation) -> u32 {
     let needs_level_2 = match operation {
         Operation::AbandonHolds(_) => return LEVEL_LOCK_CALLS,
+        Operation::CancelWaits(_) => return LEVEL_CANCELLED_WAITS,
+        Operation::Acquire(acquire) if acquire.priority != 0 => return LEVEL_PRIORITIES,
+        Operation::Hold(hold) if hold.acquire.priority != 0 => return LEVEL_PRIORITIES,
         Operation::Hold(hold) if hold.call.is_some() => return LEVEL_LOCK_CALLS,
         Operation::EndHold(end) if end.token.is_some() => return LEVEL_LOCK_CALLS,
         _ if exit_status_of(operation) == Some(0) => return LEVEL_REPORTED_SUCCESS,

@@ -34,7 +34,7 @@ impl Model {
                 token: FencingToken(token),
                 owner: grant.owner.clone(),
                 mode: grant.mode,
-                slot: grant.slot,
+                slots: grant.slots.clone(),
                 // The minimum includes its last millisecond.
                 left_ms: grant.min_hold_end().saturating_sub(self.now) + 1,
             }

@@ -1,18 +1,19 @@
 //! Mode compatibility, queue order and granting.
 //!
 //! A waiter is granted when, on each of its locks, it is compatible with the holders and with the waiters ahead of it.
-//! Reservations count as holders.
+//! Reservations count as holders, and oversized waiters do not count.
 
 use std::collections::BTreeSet;
 
 use leasehold_state_machine::{
-    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_CONFIRMED_MIN_HOLD, LEVEL_HOLD_SEND_ORDER,
-    LEVEL_PERMIT_SLOTS, LeaseId, LossReason, Mode, RequestId,
+    EventKind, FencingToken, GrantOutcome, GrantedLock, LEVEL_CONFIRMED_MIN_HOLD, LEVEL_HOLD_SEND_ORDER, LeaseId,
+    LossReason, Mode, RequestId,
 };
 
 use crate::Model;
 use crate::access::ClientIdentity;
 use crate::rows::{Claim, Grant, Lease, LeaseTarget, LockKey, RequestState, Waiter};
+use crate::semaphores::Semaphore;
 
 /// Returns whether `mode` is compatible with all of `others` together.
 #[must_use]
@@ -40,19 +41,26 @@ pub fn are_compatible(a: Mode, b: Mode) -> bool {
 }
 
 impl Model {
-    /// Returns whether a request is compatible with one lock's holders and the waiters ahead of it, and no lock delay
-    /// is in effect. If `queued_waiter_id` is `None`, all waiters are ahead.
+    /// Iterates over a lock's waiters that are not oversized.
+    pub(crate) fn active_queue(&self, key: &LockKey) -> impl Iterator<Item = (u64, &Waiter)> {
+        self.tables.queue(key).filter(|(waiter_id, waiter)| !self.is_oversized(*waiter_id, &waiter.claim))
+    }
+
+    /// Returns whether a request is compatible with one lock's holders and the waiters ahead of it, and neither a lock
+    /// delay nor an adjustment is in progress. `queued_waiter_id` is `None` for a new request.
     pub(crate) fn is_grantable_on_lock(&self, claim: &Claim, key: &LockKey, queued_waiter_id: Option<u64>) -> bool {
-        if self.tables.lock_delays.contains_key(key) {
+        if self.tables.lock_delays.contains_key(key) || self.semaphores.get(key).is_some_and(Semaphore::is_adjusting) {
             return false;
         }
         let replaced = claim.converted_token();
         let occupants = self.tables.occupants(key).filter(|(token, _)| Some(*token) != replaced);
-        let ahead = self.tables.queue(key).take_while(|(waiter_id, _)| Some(*waiter_id) != queued_waiter_id);
-        // An upgrade goes ahead of all waiters.
-        let ahead = ahead.take(if replaced.is_some() { 0 } else { usize::MAX });
+        let ahead = self.active_queue(key).take_while(|(waiter_id, waiter)| match queued_waiter_id {
+            Some(queued) => *waiter_id != queued,
+            None => waiter.claim.is_ahead_of_new(claim),
+        });
         let ahead = ahead.map(|(_, waiter)| waiter.claim.mode_for(&key.1));
-        is_compatible(occupants.map(|(_, grant)| grant.mode).chain(ahead), claim.mode_for(&key.1))
+        let mode = self.effective_mode(key, claim.mode_for(&key.1));
+        is_compatible(occupants.map(|(_, grant)| grant.mode).chain(ahead), mode)
     }
 
     /// Returns whether a request can be granted on all its locks. A downgrade is always grantable.
@@ -61,11 +69,11 @@ impl Model {
         downgrade || claim.lock_keys().all(|key| self.is_grantable_on_lock(claim, &key, queued_waiter_id))
     }
 
-    /// Returns the waiters on these locks that can be granted now, in log order.
+    /// Returns the waiters on these locks that can be granted now, in queue order.
     fn grantable_waiters(&self, freed_locks: &BTreeSet<LockKey>) -> Vec<u64> {
         let mut grantable = Vec::new();
         for key in freed_locks {
-            for (waiter_id, waiter) in self.tables.queue(key) {
+            for (waiter_id, waiter) in self.active_queue(key) {
                 if !self.is_grantable_on_lock(&waiter.claim, key, Some(waiter_id)) {
                     // Later waiters must be compatible with this one and with whatever blocks it, so they are blocked
                     // too.
@@ -76,12 +84,12 @@ impl Model {
                 }
             }
         }
-        grantable.sort_unstable();
+        grantable.sort_unstable_by_key(|waiter_id| (-self.tables.waiters[waiter_id].claim.priority, *waiter_id));
         grantable.dedup();
         grantable
     }
 
-    /// Grants all grantable waiters in log order. Overdue waiters expire instead.
+    /// Grants all grantable waiters in queue order. Overdue waiters expire instead.
     pub(crate) fn grant_unblocked_waiters(&mut self) {
         let mut freed_locks = BTreeSet::new();
         while !self.tables.locks_to_recheck.is_empty() {
@@ -156,7 +164,7 @@ impl Model {
         for lock in &claim.locks {
             let key = (claim.namespace.clone(), lock.name.clone());
             let grant = Grant {
-                slot: self.lowest_free_slot(&key, lock.mode),
+                slots: self.lowest_free_slots(&key, lock.mode),
                 lock: key,
                 mode: lock.mode,
                 lease,
@@ -178,15 +186,6 @@ impl Model {
         }
         self.tables.set_request_state(claim.request, RequestState::Granted { first_token });
         self.emit_granted(claim);
-    }
-
-    /// Returns `None` if a grant in this mode has no slot.
-    fn lowest_free_slot(&self, key: &LockKey, mode: Mode) -> Option<u32> {
-        if self.level < LEVEL_PERMIT_SLOTS || !matches!(mode, Mode::Permits { permits: 1, .. }) {
-            return None;
-        }
-        let used: BTreeSet<u32> = self.tables.occupants(key).filter_map(|(_, grant)| grant.slot).collect();
-        (0..u32::MAX).find(|slot| !used.contains(slot))
     }
 
     fn create_dedicated_lease(&mut self, lease: Lease) -> LeaseId {
@@ -238,7 +237,7 @@ impl Model {
         let locks = grants.map(|(token, grant)| GrantedLock {
             name: grant.lock.1.clone(),
             mode: grant.mode,
-            slot: grant.slot,
+            slots: grant.slots.clone(),
             token: FencingToken(token),
         });
         let confirm = row.needs_confirmation && !row.is_hold;

@@ -69,7 +69,7 @@ impl Lease {
 pub(crate) struct Grant {
     pub(crate) lock: LockKey,
     pub(crate) mode: Mode,
-    pub(crate) slot: Option<u32>,
+    pub(crate) slots: Vec<u32>,
     pub(crate) lease: LeaseId,
     pub(crate) request: RequestId,
     pub(crate) granted_at: u64,
@@ -123,6 +123,7 @@ pub(crate) struct Claim {
     pub(crate) principal: String,
     pub(crate) lock_delay_ms: u64,
     pub(crate) min_hold_ms: u64,
+    pub(crate) priority: i32,
     pub(crate) value: Bytes,
     pub(crate) lease_target: LeaseTarget,
 }
@@ -158,6 +159,11 @@ impl Claim {
             LeaseTarget::Convert { token, .. } => Some(token),
             LeaseTarget::Dedicated { .. } | LeaseTarget::Hold { .. } | LeaseTarget::Session(_) => None,
         }
+    }
+
+    /// Returns whether this queued request stays ahead of `new`, which arrives later.
+    pub(crate) fn is_ahead_of_new(&self, new: &Self) -> bool {
+        new.converted_token().is_none() && (self.converted_token().is_some() || self.priority >= new.priority)
     }
 
     pub(crate) fn mode_for(&self, name: &str) -> Mode {

@@ -145,14 +145,20 @@ impl Tables {
         }
     }
 
-    /// Adds a waiter at the back of its queues, or at the front if `at_front` is set. Returns its ID.
-    pub(crate) fn add_waiter(&mut self, waiter: Waiter, at_front: bool) -> u64 {
+    /// Returns the ID that the next waiter gets.
+    pub(crate) fn next_waiter_id(&self) -> u64 {
+        self.last_waiter_id + 1
+    }
+
+    /// Adds a waiter to its queues, and returns its ID.
+    pub(crate) fn add_waiter(&mut self, waiter: Waiter) -> u64 {
         self.last_waiter_id += 1;
         let waiter_id = self.last_waiter_id;
         for key in waiter.claim.lock_keys() {
             self.contended_locks.insert(key.clone());
             let queue = &mut self.locks.entry(key).or_default().queue;
-            if at_front { queue.push_front(waiter_id) } else { queue.push_back(waiter_id) }
+            let position = queue.partition_point(|other| self.waiters[other].claim.is_ahead_of_new(&waiter.claim));
+            queue.insert(position, waiter_id);
         }
         match waiter.claim.lease() {
             Some(lease) => {

@@ -47,6 +47,7 @@ impl Model {
             fields.add_if(!acquire.metadata.is_empty(), "metadata");
             fields.add_if(acquire.lock_delay_ms != 0, "lock_delay_ms");
             fields.add_if(acquire.min_hold_ms != 0, "min_hold_ms");
+            fields.add_if(acquire.priority != 0, "priority");
             fields.add_if(!acquire.value.is_empty(), "value");
         } else {
             let inherits_owner = matches!(acquire.lease, LeaseRequest::Session { .. }) && acquire.owner.is_empty();
@@ -54,6 +55,7 @@ impl Model {
             fields.add_if(acquire.metadata.len() > limits.metadata_bytes_max as usize, "metadata");
             fields.add_if(acquire.lock_delay_ms > limits.lock_delay_ms_max, "lock_delay_ms");
             fields.add_if(acquire.min_hold_ms > limits.ttl_ms_max, "min_hold_ms");
+            fields.add_if(acquire.priority.unsigned_abs() > 1_000, "priority");
             fields.add_if(acquire.value.len() > limits.value_bytes_max as usize, "value");
         }
         if let LeaseRequest::Dedicated { ttl_ms } | LeaseRequest::Hold { ttl_ms } = acquire.lease {

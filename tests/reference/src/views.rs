@@ -10,6 +10,7 @@ use leasehold_state_machine::{
 use crate::Model;
 use crate::end_records::LostGrant;
 use crate::rows::{Grant, LockKey, RequestState, Waiter};
+use crate::semaphores::Semaphore;
 
 impl Model {
     #[must_use]
@@ -37,7 +38,8 @@ impl Model {
     pub fn earliest_deadline(&self) -> Option<LogTime> {
         let grace_period_end = self.grace_period_end.filter(|until| *until >= self.now);
         let earliest = self.tables.earliest_deadline().map(|(deadline, _)| *deadline);
-        earliest.into_iter().chain(grace_period_end).min().map(LogTime)
+        let next_entry = self.semaphores.values().any(Semaphore::is_adjusting).then_some(0);
+        earliest.into_iter().chain(grace_period_end).chain(next_entry).min().map(LogTime)
     }
 
     /// Returns the time left in the grace period, or `None` if there is none. Stays at 0 until `EndGracePeriod` is
@@ -103,22 +105,24 @@ impl Model {
             self.tables.holders(&key).map(|(token, grant)| self.holder_view(token, grant)).collect();
         let queue = self.tables.queue(&key).zip(1..);
         let waiters: Vec<WaiterView> =
-            queue.map(|((_, waiter), position)| self.waiter_view(waiter, name, position)).collect();
+            queue.map(|((waiter_id, _), position)| self.waiter_view(waiter_id, name, position)).collect();
         let last_lost = self.tables.lost_grants.get_by_lock(&key).map(|loss| self.loss_view(loss));
         let has_delay = self.tables.lock_delays.contains_key(&key);
         let reservations = self.reservation_views(&key);
         let is_in_use = !holders.is_empty() || !waiters.is_empty() || !reservations.is_empty();
-        let exists = is_in_use || last_lost.is_some() || has_delay;
+        let exists = is_in_use || last_lost.is_some() || has_delay || self.stored_limit(&key).is_some();
         exists.then(|| LockView {
             namespace: key.0.clone(),
             name: key.1.clone(),
             waiter_count: waiters.len(),
             holder_count: holders.len(),
+            longest_wait_ms: waiters.iter().map(|waiter| waiter.waited_ms).max().unwrap_or(0),
             holders,
             waiters,
             delay_left_ms: self.lock_delay_left_ms(&key),
             last_lost,
             reservations,
+            semaphore: self.semaphore_view(&key),
         })
     }
 
@@ -140,7 +144,7 @@ impl Model {
     pub(crate) fn holders_for_denial(&self, key: &LockKey) -> Vec<HolderView> {
         let to_view = |(token, grant)| HolderView {
             principal: String::new(),
-            slot: None,
+            slots: Vec::new(),
             min_hold_ms: 0,
             ..self.holder_view(token, grant)
         };
@@ -160,12 +164,13 @@ impl Model {
             version: grant.version,
             value: grant.value.clone(),
             principal: grant.principal.clone(),
-            slot: grant.slot,
+            slots: grant.slots.clone(),
             min_hold_ms: grant.min_hold_ms,
         }
     }
 
-    fn waiter_view(&self, waiter: &Waiter, name: &str, position: u32) -> WaiterView {
+    fn waiter_view(&self, waiter_id: u64, name: &str, position: u32) -> WaiterView {
+        let waiter: &Waiter = &self.tables.waiters[&waiter_id];
         let claim = &waiter.claim;
         WaiterView {
             position,
@@ -178,6 +183,8 @@ impl Model {
             actor: claim.actor.clone().unwrap_or_default(),
             metadata: claim.metadata.clone(),
             converted_token: claim.converted_token().map(FencingToken),
+            priority: claim.priority,
+            is_oversized: self.is_oversized(waiter_id, claim),
         }
     }
 
@@ -231,7 +238,9 @@ impl Model {
         match &record.state {
             RequestState::Waiting(_) => RequestView::Waiting { attempt },
             RequestState::Granted { .. } => RequestView::Granted { attempt, grant: self.grant_outcome(id) },
-            RequestState::Denied { .. } | RequestState::Rejected { .. } => RequestView::Unknown,
+            RequestState::Denied { .. } | RequestState::Rejected { .. } => {
+                self.cancellation_of(id).cloned().map_or(RequestView::Unknown, RequestView::Cancelled)
+            }
             RequestState::Ended { outcome, .. } => RequestView::Ended { attempt, outcome: *outcome },
         }
     }

@@ -4,12 +4,12 @@
 use std::collections::VecDeque;
 
 use leasehold_state_machine::{
-    AbandonAcquire, Acquire, Batch, BootstrapCluster, CancelAcquire, ChangeAccess, ChangeLimits, ChangeSetting,
-    CloseLease, ClusterId, Command, DeleteLatch, FencingToken, ForceRelease, GrantChange, GrantOutcome, HeldLock,
-    LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, Limits, LockRequest, LogTime, Mode,
-    OpenSession, Operation, OwningSide, Principal, RaiseCounters, RedisMove, RedisSender, Release, Renew, RenewLease,
-    RequestId, Role, SetLatch, SetLevel, SetRedisMove, SetValue, Setting, ShortenGracePeriod, TokenHash,
-    TrackedPattern, UpdateGrant, Wait,
+    AbandonAcquire, Acquire, Batch, BootstrapCluster, CancelAcquire, CancelWaits, ChangeAccess, ChangeLimits,
+    ChangeSetting, CloseLease, ClusterId, Command, DeleteLatch, FencingToken, ForceRelease, GrantChange, GrantOutcome,
+    HeldLock, LEVEL_MAX, LeaderStamp, LeaseId, LeaseRequest, Limit, LimitChange, LimitRange, Limits, LockRequest,
+    LogTime, Mode, OpenSession, Operation, OwningSide, Principal, RaiseCounters, RedisMove, RedisSender, Release,
+    Renew, RenewLease, RequestId, Role, SetLatch, SetLevel, SetRedisMove, SetValue, Setting, ShortenGracePeriod,
+    StoredLimit, TokenHash, TrackedPattern, UpdateGrant, Wait,
 };
 
 use super::holds::gen_hold_operation;
@@ -82,7 +82,8 @@ fn next_command(choices: &mut Choices<'_>, history: &mut CommandHistory, now: Lo
     let operation = match draw % 32 {
         // Holds take the highest byte values, so that most of the corpus keeps its meaning.
         _ if draw >= 208 => gen_hold_operation(choices, history),
-        0..=8 => gen_acquire(choices, history),
+        _ if draw >= 200 => gen_queue_operation(choices, history),
+        0..=8 => gen_acquire(choices, history, 0),
         9..=11 => gen_conversion(choices, history),
         12..=14 => gen_resend(choices, history),
         15 => Operation::CancelAcquire(gen_cancel(choices, history)),
@@ -213,7 +214,29 @@ fn gen_wait(choices: &mut Choices<'_>) -> Wait {
     if choices.one_in(4) { Wait::Try } else { Wait::For { wait_ms: choices.next_u64(1..=2_000) } }
 }
 
-fn gen_acquire(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Operation {
+/// Generates a change of a stored limit, a cancellation of waits, or an acquire with a priority.
+fn gen_queue_operation(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Operation {
+    let (namespace, name) = (pick_namespace(choices), pick_lock_name(choices));
+    match choices.byte_below(4) {
+        0 => {
+            let excluded = (0..choices.byte_below(3)).map(|_| choices.next_u32(0..=3)).collect();
+            let limit = StoredLimit { slot_count: choices.next_u32(0..=4), excluded };
+            let setting = Setting::Semaphore { namespace, name, limit };
+            let change = if choices.one_in(4) { ChangeSetting::Remove(setting) } else { ChangeSetting::Set(setting) };
+            Operation::ChangeSetting(change)
+        }
+        1 => {
+            let requests = (0..choices.byte_below(3)).map(|_| gen_cancel(choices, history).request).collect();
+            Operation::CancelWaits(CancelWaits { namespace, name, requests })
+        }
+        _ => {
+            let priority = choices.pick(&[1, -1, 1_000, i32::MIN]);
+            gen_acquire(choices, history, priority)
+        }
+    }
+}
+
+fn gen_acquire(choices: &mut Choices<'_>, history: &mut CommandHistory, priority: i32) -> Operation {
     let request = gen_request_id(choices, history);
     let lease = if choices.one_in(2) {
         LeaseRequest::Session { session: pick_session(choices) }
@@ -236,6 +259,7 @@ fn gen_acquire(choices: &mut Choices<'_>, history: &mut CommandHistory) -> Opera
         lock_delay_ms: if choices.one_in(6) { choices.next_u64(1..=400) } else { 0 },
         value: if choices.one_in(8) { choices.take(5).to_vec().into() } else { Vec::new().into() },
         min_hold_ms: if choices.one_in(6) { choices.next_u64(1..=400) } else { 0 },
+        priority,
     };
     push_recent(&mut history.acquires, acquire.clone());
     Operation::Acquire(acquire)

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use leasehold_state_machine::{
-    ApplyEffects, Batch, Bounds, EntryId, EventKind, FencingToken, HolderSummary, LeaderStamp, LogTime, Mode,
-    Operation, StateMachine,
+    ApplyEffects, Batch, Bounds, ChangeSetting, EntryId, EventKind, FencingToken, HolderSummary, LeaderStamp, LogTime,
+    Mode, Operation, Setting, StateMachine,
 };
 
 use super::generate::LOCK_NAMES;
@@ -18,6 +18,8 @@ pub struct CheckedMachine {
     /// The rows that a checkpoint would contain.
     checkpoint_rows: BTreeMap<Vec<u8>, Vec<u8>>,
     namespaces: BTreeSet<String>,
+    /// The locks that may have had a stored limit, which can fall below the permits in use.
+    pools: BTreeSet<(String, String)>,
     /// The most recently issued fencing token.
     last_token: Option<FencingToken>,
     index: u64,
@@ -32,6 +34,7 @@ impl CheckedMachine {
             bounds,
             checkpoint_rows: BTreeMap::new(),
             namespaces: BTreeSet::new(),
+            pools: BTreeSet::new(),
             last_token: None,
             index: 0,
         }
@@ -51,6 +54,7 @@ impl CheckedMachine {
         self.check_log_time(before, leader, batch);
         assert_eq!(effects.outcomes.len(), batch.commands.len());
         self.namespaces.extend(batch.commands.iter().filter_map(|command| namespace_of(&command.operation)));
+        self.pools.extend(batch.commands.iter().filter_map(|command| pool_of(&command.operation)));
         self.check_events(&effects);
         self.check_holders();
         self.check_histories();
@@ -101,11 +105,15 @@ impl CheckedMachine {
         for namespace in &self.namespaces {
             for lock in self.machine.list_locks(namespace, "", None, usize::MAX) {
                 let modes: Vec<Mode> = lock.holders.iter().map(|holder| holder.mode).collect();
-                assert!(are_modes_compatible(&modes), "{}: {modes:?}", lock.name);
+                let is_pool = self.pools.contains(&(namespace.clone(), lock.name.clone()))
+                    && modes.iter().all(|mode| matches!(mode, Mode::Permits { .. }));
+                assert!(is_pool || are_modes_compatible(&modes), "{}: {modes:?}", lock.name);
+                let slots: Vec<u32> = lock.holders.iter().flat_map(|holder| holder.slots.clone()).collect();
+                assert_eq!(BTreeSet::from_iter(&slots).len(), slots.len(), "{} shares a slot: {slots:?}", lock.name);
                 // In its last millisecond, a lock delay has 0 ms left but is still in effect.
                 let delayed =
                     matches!(self.machine.holder_summary(namespace, &lock.name), HolderSummary::Delayed { .. });
-                assert!(!modes.is_empty() || lock.waiter_count > 0 || delayed, "{} is idle", lock.name);
+                assert!(!modes.is_empty() || lock.waiter_count > 0 || delayed || is_pool, "{} is idle", lock.name);
                 for holder in &lock.holders {
                     assert!(Some(holder.token) <= self.last_token, "{} was never granted", holder.token);
                 }
@@ -165,4 +173,11 @@ fn namespace_of(operation: &Operation) -> Option<String> {
         Operation::Hold(hold) => Some(hold.acquire.namespace.clone()),
         _ => None,
     }
+}
+
+fn pool_of(operation: &Operation) -> Option<(String, String)> {
+    let Operation::ChangeSetting(ChangeSetting::Set(Setting::Semaphore { namespace, name, .. })) = operation else {
+        return None;
+    };
+    Some((namespace.clone(), name.clone()))
 }

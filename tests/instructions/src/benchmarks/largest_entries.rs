@@ -5,8 +5,9 @@
 //! million instructions take about 30 ms.
 
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, CloseLease, EventKind, FencingToken, HeldLock, LeaseId, LeaseRequest, LockRequest, Mode,
-    Operation, Outcome, Release, Renew, RenewLease, RequestId, Wait,
+    Acquire, CancelAcquire, ChangeSetting, CloseLease, EventKind, FencingToken, HeldLock, LeaseId, LeaseRequest,
+    LockRequest, Mode, Operation, Outcome, PRIORITY_MAX, Release, Renew, RenewLease, RequestId, Setting, StoredLimit,
+    Wait,
 };
 
 use super::log::{LogDriver, encode_operation, open_session, session_id};
@@ -252,5 +253,45 @@ pub(super) fn scan_shared_holders() -> u64 {
     let operations = fill_entry((1_000_000..).map(make));
     assert!(operations.len() > 500);
     measure_apply(&mut log, operations);
+    1
+}
+
+/// A request for one permit of a semaphore. Consecutive clients cycle through all priorities.
+fn wait_for_permit(client_id: u64) -> Operation {
+    let locks = lock_requests(0, 1, Mode::Permits { permits: 1, limit: 1 });
+    let priority = (client_id % (2 * PRIORITY_MAX as u64 + 1)) as i32 - PRIORITY_MAX;
+    Operation::Acquire(Acquire { priority, ..acquire(client_id, locks, DEDICATED_LEASE, WAIT) })
+}
+
+/// Returns a log whose semaphore has one holder and this many waiters.
+fn log_with_queue(waiter_count: u64) -> LogDriver {
+    let mut log = LogDriver::new();
+    let clients: Vec<u64> = (1..=waiter_count + 1).collect();
+    for clients in clients.chunks(ENTRY_COMMANDS_MAX) {
+        log.apply(clients.iter().copied().map(wait_for_permit).collect());
+    }
+    assert_eq!(log.machine.table_sizes().waits as u64, waiter_count);
+    log
+}
+
+/// Each command joins a queue of nearly 100,000 waiters, in which all priorities are in use.
+pub(super) fn enqueue_with_priorities() -> u64 {
+    let operations = fill_entry((1_000_000..).map(wait_for_permit));
+    let mut log = log_with_queue(100_000 - operations.len() as u64);
+    let outcomes = measure_apply(&mut log, operations).outcomes;
+    assert!(outcomes.len() > 2_000 && outcomes.iter().all(|outcome| matches!(outcome, Outcome::Queued(_))));
+    1
+}
+
+/// The commands pause and resume a semaphore with 100,000 waiters, in turn.
+pub(super) fn change_limit() -> u64 {
+    let set = |slot_count| {
+        let limit = StoredLimit { slot_count, ..StoredLimit::default() };
+        let setting = Setting::Semaphore { namespace: "a".to_owned(), name: "0".to_owned(), limit };
+        Operation::ChangeSetting(ChangeSetting::Set(setting))
+    };
+    let outcomes =
+        measure_apply(&mut log_with_queue(100_000), fill_entry([0, 1].into_iter().cycle().map(set))).outcomes;
+    assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Done));
     1
 }

@@ -60,6 +60,8 @@ pub(crate) const BENCHMARKS: &[Benchmark] = &[
     Benchmark { name: "largest/refuse", unit: "entry", run: largest_entries::deny_try_locks },
     Benchmark { name: "largest/search-cycles", unit: "entry", run: largest_entries::detect_deadlocks },
     Benchmark { name: "largest/look-at-holders", unit: "entry", run: largest_entries::scan_shared_holders },
+    Benchmark { name: "largest/priorities", unit: "entry", run: largest_entries::enqueue_with_priorities },
+    Benchmark { name: "largest/change-limit", unit: "entry", run: largest_entries::change_limit },
 ];
 
 /// Runs `work` and counts its instructions.

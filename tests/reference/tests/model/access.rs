@@ -149,6 +149,7 @@ pub fn never_cancels_wait(command: &Command) -> bool {
         Operation::CancelAcquire(_) | Operation::AbandonAcquire(_) | Operation::Hold(_) | Operation::EndHold(_) => {
             false
         }
+        Operation::CancelWaits(_) => false,
         _ => true,
     }
 }

@@ -53,12 +53,21 @@ pub fn check_invariants(machine: &StateMachine, before: &StateBeforeEntry, effec
     check_grants(machine, before, effects)
 }
 
+/// A pool can shrink below its holders, so `OccupancyChecker` counts their permits when they are granted.
 fn check_holders_compatible(lock: &LockView) -> CheckResult {
-    let modes: Vec<Mode> = lock.holders.iter().map(|holder| holder.mode).collect();
+    let modes: Vec<Mode> = lock.holders.iter().map(|holder| with_limit(holder.mode, Some(u32::MAX))).collect();
     if are_all_compatible(&modes) { Ok(()) } else { Err(format!("{} has incompatible holders {modes:?}", lock.name)) }
 }
 
-/// Returns whether the modes can be held together: there is at most one, all are shared, or all are permits that fit
+/// Replaces the permit limit of `mode`, if there is a `stored` one.
+pub fn with_limit(mode: Mode, stored: Option<u32>) -> Mode {
+    match (mode, stored) {
+        (Mode::Permits { permits, .. }, Some(limit)) => Mode::Permits { permits, limit },
+        _ => mode,
+    }
+}
+
+/// Returns whether the modes can be held together: there is one exclusive, all are shared, or all are permits that fit
 /// within the same limit.
 pub fn are_all_compatible(modes: &[Mode]) -> bool {
     let permits = |mode: &Mode| match mode {
@@ -70,7 +79,7 @@ pub fn are_all_compatible(modes: &[Mode]) -> bool {
     let semaphore = permit_requests.len() == modes.len()
         && permit_requests.iter().all(|(_, other)| *other == limit)
         && permit_requests.iter().map(|(permits, _)| permits).sum::<u64>() <= limit.into();
-    modes.len() <= 1 || modes.iter().all(|mode| *mode == Mode::Shared) || semaphore
+    matches!(modes, [Mode::Exclusive]) || modes.iter().all(|mode| *mode == Mode::Shared) || semaphore
 }
 
 /// Checks that every waiter is blocked, on at least one of its locks, by a lock delay or by a conflict with the
@@ -81,7 +90,7 @@ fn check_no_unblocked_waiter(locks: &[LockView]) -> CheckResult {
     for lock in locks {
         for (position, waiter) in lock.waiters.iter().enumerate() {
             waiting.insert(waiter.request);
-            if lock.delay_left_ms > 0 || !is_grantable(lock, position, waiter) {
+            if lock.delay_left_ms > 0 || waiter.is_oversized || !is_grantable(lock, position, waiter) {
                 blocked.insert(waiter.request);
             }
         }
@@ -94,10 +103,16 @@ fn check_no_unblocked_waiter(locks: &[LockView]) -> CheckResult {
 
 fn is_grantable(lock: &LockView, position: usize, waiter: &WaiterView) -> bool {
     let holders = lock.holders.iter().filter(|holder| Some(holder.token) != waiter.converted_token);
-    let ahead = lock.waiters[..position].iter().map(|other| other.mode);
+    let ahead = lock.waiters[..position].iter().filter(|other| !other.is_oversized).map(|other| other.mode);
+    let capacity = lock.semaphore.as_ref().map(|semaphore| semaphore.limit.capacity());
     let reserved = lock.reservations.iter().map(|reservation| reservation.mode);
-    let modes: Vec<Mode> =
-        holders.map(|holder| holder.mode).chain(reserved).chain(ahead).chain([waiter.mode]).collect();
+    let modes: Vec<Mode> = holders
+        .map(|holder| holder.mode)
+        .chain(reserved)
+        .chain(ahead)
+        .chain([waiter.mode])
+        .map(|mode| with_limit(mode, capacity))
+        .collect();
     are_all_compatible(&modes)
 }
 

@@ -8,6 +8,7 @@ mod handwritten;
 mod invariants;
 mod lock_calls;
 mod occupancy;
+mod pools;
 mod random_logs;
 mod redis_moves;
 mod resolve;

@@ -88,6 +88,7 @@ const INVALID_ACQUIRE_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.actor = Some("long".into()),
     |a| a.lock_delay_ms = 501,
     |a| a.min_hold_ms = u64::MAX,
+    |a| a.priority = i32::MIN,
     |a| a.value = Bytes::from_static(b"long"),
     |a| a.wait = Wait::For { wait_ms: 0 },
     |a| a.wait = Wait::For { wait_ms: 2_001 },
@@ -102,6 +103,7 @@ const INVALID_CONVERT_MUTATIONS: &[fn(&mut Acquire)] = &[
     |a| a.metadata = "m".into(),
     |a| a.lock_delay_ms = 1,
     |a| a.min_hold_ms = 1,
+    |a| a.priority = 1,
     |a| a.value = Bytes::from_static(b"v"),
     |a| a.actor = Some("long".into()),
     |a| a.wait = Wait::For { wait_ms: 2_001 },
@@ -200,6 +202,8 @@ impl StepResolver {
                 }
                 if *change_body && acquire.min_hold_ms > 0 {
                     acquire.min_hold_ms -= 1;
+                } else if *change_body && acquire.priority != 0 {
+                    acquire.priority = acquire.priority.saturating_add(1);
                 } else if *change_body {
                     acquire.metadata.push('x');
                 } else {
@@ -305,6 +309,7 @@ impl StepResolver {
             actor: actor.map(|actor| ACTORS[actor].into()),
             lock_delay_ms: step.lock_delay_ms,
             min_hold_ms: step.min_hold_ms,
+            priority: step.priority,
             value: value_bytes(step.value),
         };
         apply_mutation(&mut acquire, step.mutation.as_ref(), INVALID_ACQUIRE_MUTATIONS);
@@ -413,6 +418,7 @@ fn resolve_stateless_step(step: &Step, model: &Model) -> Operation {
             version: model.access_version().saturating_add_signed(*delta),
         },
         Step::UpdateGrant(update) => update.resolve(model),
+        Step::CancelWaits(cancel) => cancel.resolve(model),
         Step::SetRedisMove(change) => change.resolve(model),
         Step::DeleteLatch(delete) => Operation::DeleteLatch(delete.clone()),
         Step::ChangeSetting(change) => Operation::ChangeSetting(change.clone()),

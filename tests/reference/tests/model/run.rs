@@ -250,6 +250,14 @@ impl ComparisonRun {
             self.coverage.record("a wait ended with the rights of its caller".into());
         }
         self.compare_views()?;
+        for lock in self.model.locks(NAMESPACES[0]) {
+            if lock.semaphore.is_some_and(|semaphore| !semaphore.draining_slots.is_empty()) {
+                self.coverage.record("pool: draining".into());
+            }
+            if lock.waiters.iter().any(|waiter| waiter.is_oversized) {
+                self.coverage.record("pool: oversized waiter".into());
+            }
+        }
         if self.model.earliest_deadline() == Some(LogTime(0)) {
             self.coverage.record("waiters left to the next entry".into());
         }

@@ -4,6 +4,7 @@
 use leasehold_state_machine::{ChangeAccess, ChangeSetting, DeleteLatch, LockCall, LockCallId, RedisSender};
 use proptest::sample::Index;
 
+use crate::pools::CancelWaitsSpec;
 use crate::redis_moves::MoveSpec;
 use crate::updates::UpdateSpec;
 
@@ -204,6 +205,7 @@ pub enum Step {
     ChangeSetting(ChangeSetting),
     SetWallClock(u64),
     SetRedisMove(MoveSpec),
+    CancelWaits(CancelWaitsSpec),
     FromRedis(RedisSender, Box<Self>),
     Bootstrap,
     /// Moves the end of the grace period by `delta_ms`. Attempts to extend it have no effect.
@@ -225,6 +227,7 @@ pub struct AcquireSpec {
     pub actor: Option<usize>,
     pub lock_delay_ms: u64,
     pub min_hold_ms: u64,
+    pub priority: i32,
     pub value: u8,
     pub mutation: Option<Index>,
 }

@@ -6,6 +6,7 @@ use proptest::sample::Index;
 
 use crate::access::{anonymous_steps, authenticated_steps};
 use crate::lock_calls::{LONG_DURATION_MS_MAX, abandon_step, call_strategy, hold_token_strategy, lock_call_step};
+use crate::pools::{cancel_waits_step, pool_step, priority_strategy, stored_limit_step};
 use crate::redis_moves::{move_step, sometimes_from_redis};
 use crate::steps::{
     ACTORS, AcquireSpec, CLIENT_COUNT, EntrySpec, ExactDeadline, LOCK_NAMES, LeaseRequestSpec, LeaseSelector, LogSpec,
@@ -23,12 +24,18 @@ pub fn log_strategy() -> impl Strategy<Value = LogSpec> {
         6 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(false), grace_period_ms(0.08), anonymous_steps(step_strategy())),
         // Slow down time so that queues can build up.
         4 => log_strategy_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => deadlock_step()])),
+        2 => log_strategy_with(Just(false), Just(20u64), Just(true), Just(None), anonymous_steps(prop_oneof![5 => step_strategy(), 4 => priority_deadlock_step(), 1 => pool_step()])).prop_map(at_highest_level).boxed(),
+        4 => log_strategy_with(any::<bool>(), prop_oneof![Just(4u64), Just(20)], Just(true), Just(None), anonymous_steps(prop_oneof![step_strategy(), pool_step()])).prop_map(at_highest_level).boxed(),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => slot_step()])),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![step_strategy(), update_step()])).boxed(),
         1 => log_strategy_with(any::<bool>(), time_divisor.clone(), Just(true), Just(None), anonymous_steps(prop_oneof![3 => step_strategy(), 1 => tracking_step()])).boxed(),
         2 => log_strategy_with(prop::bool::weighted(0.2), prop_oneof![Just(1u64), Just(4)], Just(true), Just(None), anonymous_steps(prop_oneof![1 => step_strategy(), 4 => lock_call_step()])).boxed(),
         3 => log_strategy_with(any::<bool>(), time_divisor, any::<bool>(), grace_period_ms(0.05), authenticated_steps(step_strategy())),
     ]
+}
+
+fn at_highest_level(log: LogSpec) -> LogSpec {
+    LogSpec { level: LEVEL_MAX, ..log }
 }
 
 fn grace_period_ms(weight: f64) -> impl Strategy<Value = Option<u64>> {
@@ -83,11 +90,23 @@ fn deadlock_step() -> impl Strategy<Value = Step> {
                 actor: Some(actor),
                 lock_delay_ms: 0,
                 min_hold_ms: 0,
+                priority: 0,
                 value: 0,
                 mutation: None,
             })
         },
     )
+}
+
+/// Like `deadlock_step`, with a priority and often a second lock, so that overtaking closes cycles.
+fn priority_deadlock_step() -> impl Strategy<Value = Step> {
+    (deadlock_step(), priority_strategy(), 0..LOCK_NAMES.len()).prop_map(|(mut step, priority, second)| {
+        if let Step::Acquire(acquire) = &mut step {
+            acquire.priority = priority;
+            acquire.locks.extend((second > acquire.locks[0].0).then_some((second, ModeSpec::Exclusive)));
+        }
+        step
+    })
 }
 
 /// Generates acquires that compete for the slots of one semaphore, half of them with a minimum hold.
@@ -219,6 +238,8 @@ fn unmarked_step_strategy() -> impl Strategy<Value = Step> {
         3 => (prop::option::weighted(0.8, 0..6usize), exit_status(), prop::option::weighted(0.15, hold_token_strategy()))
             .prop_map(|(nth_last, exit_status, token)| Step::EndHold { nth_last, exit_status, token }),
         1 => abandon_step().boxed(),
+        1 => stored_limit_step().boxed(),
+        2 => cancel_waits_step().boxed(),
         11 => release,
         6 => renew,
         2 => lease_strategy().prop_map(|lease| Step::CloseLease { lease }),
@@ -256,16 +277,17 @@ pub fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
     let lock_delay_ms = prop_oneof![5 => Just(0u64), 1 => 1..400u64];
     // The fixed value produces reservations that end at the same time.
     let min_hold_ms = prop_oneof![18 => Just(0u64), 1 => Just(100u64), 2 => 1..2_000u64];
+    let priority = prop_oneof![9 => Just(0), 1 => priority_strategy()];
     let value = prop_oneof![8 => Just(0u8), 1 => 1..3u8];
     let mutation = prop_oneof![30 => Just(None), 1 => any::<Index>().prop_map(Some)];
     (
         (client_strategy(), namespace_strategy(), locks, lease, wait_strategy()),
-        (low_water_mark_lag(), actor_strategy(), lock_delay_ms, min_hold_ms, value, mutation),
+        (low_water_mark_lag(), actor_strategy(), lock_delay_ms, min_hold_ms, priority, value, mutation),
     )
         .prop_map(
             |(
                 (client, namespace, locks, lease, wait_ms),
-                (mark_distance, actor, lock_delay_ms, min_hold_ms, value, mutation),
+                (mark_distance, actor, lock_delay_ms, min_hold_ms, priority, value, mutation),
             )| {
                 AcquireSpec {
                     client,
@@ -277,6 +299,7 @@ pub fn acquire_strategy() -> impl Strategy<Value = AcquireSpec> {
                     actor,
                     lock_delay_ms,
                     min_hold_ms,
+                    priority,
                     value,
                     mutation,
                 }

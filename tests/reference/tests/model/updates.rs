@@ -96,5 +96,5 @@ pub fn compare_latches_and_settings(machine: &StateMachine, model: &Model) -> Ch
     for &database in DATABASES {
         ensure_equal("Redis database", &machine.redis_namespace(database), &model.redis_namespace(database))?;
     }
-    ensure_equal("settings", &machine.settings(), &model.settings().as_slice())
+    ensure_equal("settings", &machine.all_settings().collect(), &model.settings())
 }
