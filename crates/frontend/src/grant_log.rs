@@ -18,9 +18,9 @@ pub(crate) fn log_applied(events: &[Event]) {
             EventKind::Queued { request, .. } => trace!(target: GRANT_LOG_TARGET, %request, "queued"),
             EventKind::WaitEnded { request, .. } => trace!(target: GRANT_LOG_TARGET, %request, "dequeued"),
             EventKind::Granted { request, grant, .. } => {
-                for GrantedLock { name: lock, mode, token, slot } in grant.grants.iter() {
+                for GrantedLock { name: lock, mode, token, slots } in grant.grants.iter() {
                     let (namespace, token, shared) = (&**namespace, token.0, *mode == Mode::Shared);
-                    let min_hold_ms = grant.min_hold_ms;
+                    let (slot, min_hold_ms) = (slots.first().filter(|_| slots.len() == 1), grant.min_hold_ms);
                     trace!(target: GRANT_LOG_TARGET, %request, namespace, lock, token, shared, slot, min_hold_ms, "granted");
                 }
             }

@@ -26,3 +26,11 @@ pub struct CloseSessionJson {
     pub closed: bool,
     pub grants_ended: u32,
 }
+
+/// The result of cancelling the waiters of an owner.
+#[derive(Debug, Serialize)]
+pub struct CancelJson {
+    pub cancelled: u32,
+    /// The waiters that are still queued, because they belong to another principal.
+    pub denied: u32,
+}

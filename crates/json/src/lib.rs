@@ -18,13 +18,13 @@ mod tracked;
 mod value;
 
 pub use activity::{TopJson, TrendsJson};
-pub use admin::{CloseSessionJson, ForceReleaseJson};
+pub use admin::{CancelJson, CloseSessionJson, ForceReleaseJson};
 pub use cluster::{SecretRotation, StatusJson};
 pub use deadlock::DeadlockStepJson;
 pub use enum_names::{event_name, mode_name, non_empty, reason_name, role_name, strip_enum_prefix};
 pub use event::{EventJson, WatchControlJson};
 pub use history::HistoryJson;
-pub use lock::{GrantJson, HolderJson, LockJson, LossJson, ModeJson};
+pub use lock::{GrantJson, HolderJson, LockJson, LossJson, ModeJson, SlotsJson, slots_of};
 pub use revision::RevisionText;
 pub use session::SessionJson;
 pub use tracked::{TrackedJson, TrackedPatternJson};

@@ -1,8 +1,8 @@
 //! JSON for locks, with their holders, waiters and most recent loss.
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroI32, NonZeroU64};
 
-use leasehold_proto::v1::{Grant, Holder, LockInfo, Loss, Mode, Reservation, Waiter};
+use leasehold_proto::v1::{Grant, Holder, LockInfo, Loss, Mode, Reservation, SemaphoreInfo, Waiter};
 use serde::Serialize;
 
 use crate::{ValueJson, mode_name, non_empty, reason_name};
@@ -24,8 +24,8 @@ pub struct HolderJson<'a> {
     version: u64,
     #[serde(flatten)]
     value: ValueJson,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    slot: Option<u32>,
+    #[serde(flatten)]
+    slots: SlotsJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     min_hold_ms: Option<NonZeroU64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -51,7 +51,7 @@ impl<'a> From<&'a Holder> for HolderJson<'a> {
             principal: non_empty(&holder.principal),
             version: holder.version,
             value: holder.value.as_slice().into(),
-            slot: holder.slot,
+            slots: SlotsJson::new(slots_of(&holder.slot, &holder.slots)),
             min_hold_ms: NonZeroU64::new(holder.min_hold_ms),
             lock_delay_ms: NonZeroU64::new(holder.lock_delay_ms),
             ttl_ms: NonZeroU64::new(holder.ttl_ms),
@@ -79,6 +79,43 @@ impl ModeJson {
     }
 }
 
+/// The slots of a grant, and `slot` if there is exactly one.
+#[derive(Debug, Default, Serialize)]
+pub struct SlotsJson<'a> {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    slot: Option<u32>,
+    #[serde(skip_serializing_if = "<[u32]>::is_empty")]
+    slots: &'a [u32],
+}
+
+impl<'a> SlotsJson<'a> {
+    #[must_use]
+    pub fn new(slots: &'a [u32]) -> Self {
+        Self { slot: if let [slot] = slots { Some(*slot) } else { None }, slots }
+    }
+}
+
+/// Returns the slots in a message that has both fields. A node of 0.7.0 sets only `slot`.
+#[must_use]
+pub fn slots_of<'a>(slot: &'a Option<u32>, slots: &'a [u32]) -> &'a [u32] {
+    if slots.is_empty() { slot.as_slice() } else { slots }
+}
+
+/// A stored limit, and its use.
+#[derive(Debug, Serialize)]
+struct SemaphoreJson<'a> {
+    limit: u32,
+    excluded: &'a [u32],
+    used_permits: u64,
+    draining_slots: &'a [u32],
+}
+
+impl<'a> From<&'a SemaphoreInfo> for SemaphoreJson<'a> {
+    fn from(SemaphoreInfo { limit, excluded, used_permits, draining_slots, .. }: &'a SemaphoreInfo) -> Self {
+        Self { limit: *limit, excluded, used_permits: *used_permits, draining_slots }
+    }
+}
+
 /// A lock that was granted.
 #[derive(Debug, Serialize)]
 pub struct GrantJson<'a> {
@@ -86,28 +123,27 @@ pub struct GrantJson<'a> {
     #[serde(flatten)]
     mode: ModeJson,
     token: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    slot: Option<u32>,
+    #[serde(flatten)]
+    slots: SlotsJson<'a>,
 }
 
 impl<'a> GrantJson<'a> {
     /// Creates the JSON for a lock that is held under `token`.
     #[must_use]
     pub fn new(name: &'a str, mode: ModeJson, token: u64) -> Self {
-        Self { name, mode, token: token.to_string(), slot: None }
+        Self { name, mode, token: token.to_string(), slots: SlotsJson::default() }
     }
 
-    /// Adds the slot number of a single permit.
     #[must_use]
-    pub fn with_slot(self, slot: Option<u32>) -> Self {
-        Self { slot, ..self }
+    pub fn with_slots(self, slots: &'a [u32]) -> Self {
+        Self { slots: SlotsJson::new(slots), ..self }
     }
 }
 
 impl<'a> From<&'a Grant> for GrantJson<'a> {
     fn from(grant: &'a Grant) -> Self {
         let mode = if grant.mode() == Mode::Unspecified { Mode::Exclusive } else { grant.mode() };
-        Self::new(&grant.name, ModeJson::new(mode, grant.permits, grant.limit), grant.token).with_slot(grant.slot)
+        Self::new(&grant.name, ModeJson::new(mode, grant.permits, grant.limit), grant.token).with_slots(&grant.slots)
     }
 }
 
@@ -124,6 +160,10 @@ struct WaiterJson<'a> {
     metadata: &'a str,
     #[serde(rename = "converts")]
     converted_token: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    priority: Option<NonZeroI32>,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    oversized: bool,
 }
 
 impl<'a> From<&'a Waiter> for WaiterJson<'a> {
@@ -138,6 +178,8 @@ impl<'a> From<&'a Waiter> for WaiterJson<'a> {
             actor: non_empty(&waiter.actor),
             metadata: &waiter.metadata,
             converted_token: (waiter.converts != 0).then(|| waiter.converts.to_string()),
+            priority: NonZeroI32::new(waiter.priority),
+            oversized: waiter.oversized,
         }
     }
 }
@@ -148,8 +190,8 @@ struct ReservationJson<'a> {
     owner: &'a str,
     #[serde(flatten)]
     mode: ModeJson,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    slot: Option<u32>,
+    #[serde(flatten)]
+    slots: SlotsJson<'a>,
     left_ms: u64,
 }
 
@@ -159,7 +201,7 @@ impl<'a> From<&'a Reservation> for ReservationJson<'a> {
             token: reservation.token.to_string(),
             owner: &reservation.owner,
             mode: ModeJson::new(reservation.mode(), reservation.permits, reservation.limit),
-            slot: reservation.slot,
+            slots: SlotsJson::new(slots_of(&reservation.slot, &reservation.slots)),
             left_ms: reservation.left_ms,
         }
     }
@@ -193,6 +235,8 @@ pub struct LockJson<'a> {
     delay_left_ms: u64,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     reservations: Vec<ReservationJson<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    semaphore: Option<SemaphoreJson<'a>>,
     #[serde(rename = "last_lost")]
     last_loss: Option<LossJson<'a>>,
     revision: u64,
@@ -209,6 +253,7 @@ impl<'a> From<&'a LockInfo> for LockJson<'a> {
             waiter_count: lock.waiter_count,
             delay_left_ms: lock.delay_left_ms,
             reservations: lock.reservations.iter().map(Into::into).collect(),
+            semaphore: lock.semaphore.as_ref().map(Into::into),
             last_loss: lock.loss.as_ref().map(Into::into),
             revision: lock.revision,
         }

@@ -38,6 +38,7 @@ impl MutexService for NoopMutexService {
         let ttl_ms = request.into_inner().ttl_ms;
         Ok(Response::new(v1::MutexLockResponse {
             handle: "0".repeat(HANDLE_BYTES),
+            priority: 0,
             fencing_token: self.last_token.fetch_add(1, Ordering::Relaxed) + 1,
             renew_after_ms: ttl_ms / 3,
             valid_for_ms: ttl_ms,

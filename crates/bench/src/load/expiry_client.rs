@@ -92,7 +92,7 @@ impl ExpiryClient {
         match (self.state.clone(), response) {
             (
                 ExpiryState::Waiting,
-                Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)) }),
+                Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)), .. }),
             ) => {
                 self.record_grant(context);
                 self.token = granted.grants.first().map_or(0, |grant| grant.token);
@@ -101,7 +101,10 @@ impl ExpiryClient {
                 self.state = if context.is_ending { ExpiryState::Releasing } else { renewing };
                 Step::Send(self.build_operation())
             }
-            (ExpiryState::Waiting, Answer::Acquire(AcquireResponse { result: Some(AcquireResult::WaitEnded(_)) })) => {
+            (
+                ExpiryState::Waiting,
+                Answer::Acquire(AcquireResponse { result: Some(AcquireResult::WaitEnded(_)), .. }),
+            ) => {
                 self.state = if context.is_ending { ExpiryState::Idle } else { ExpiryState::Waiting };
                 self.next_step(context)
             }

@@ -35,7 +35,7 @@ impl LockHolder {
         match response {
             None => {}
             Some(Answer::OpenSession(_)) => self.is_session_open = true,
-            Some(Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)) })) => {
+            Some(Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)), .. })) => {
                 self.held_count += granted.grants.len();
                 self.request_ids.start_new_request();
             }

@@ -46,7 +46,7 @@ impl LockPreloader {
     fn acquire_next(&mut self, context: &mut StepContext<'_>, response: Option<Answer>) -> Step {
         match response {
             None => {}
-            Some(Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)) })) => {
+            Some(Answer::Acquire(AcquireResponse { result: Some(AcquireResult::Granted(granted)), .. })) => {
                 self.tokens.extend(granted.grants.first().map(|grant| grant.token));
                 self.request_ids.start_new_request();
             }

@@ -170,9 +170,10 @@ impl Worker {
 
     fn handle_response(&mut self, context: &mut StepContext<'_>, response: Answer) -> Step {
         match (self.state, response) {
-            (WorkerState::Acquiring(action, sent_at), Answer::Acquire(AcquireResponse { result: Some(result) })) => {
-                self.handle_acquire_result(context, action, sent_at, result)
-            }
+            (
+                WorkerState::Acquiring(action, sent_at),
+                Answer::Acquire(AcquireResponse { result: Some(result), .. }),
+            ) => self.handle_acquire_result(context, action, sent_at, result),
             (WorkerState::Releasing(action, _, sent_at), Answer::Release(released)) => {
                 if !released.released {
                     context.stats.record_error("a lock was lost before its release");
@@ -229,7 +230,10 @@ impl Worker {
             }
             (other, _) => {
                 self.request_ids.start_new_request();
-                record_unexpected_response(context, &Answer::Acquire(AcquireResponse { result: Some(other) }))
+                record_unexpected_response(
+                    context,
+                    &Answer::Acquire(AcquireResponse { result: Some(other), priority: 0 }),
+                )
             }
         }
     }

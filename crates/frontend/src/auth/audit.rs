@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use leasehold_consensus::AUDIT_TARGET;
 use leasehold_consensus::clock::Clock;
+use leasehold_proto::v1::CancelWaitersRequest;
 use leasehold_state_machine::{
-    ChangeAccess, ChangeLimits, ChangeSetting, ForceRelease, ForeignGrant, LimitChange, RedisMove, Setting,
+    ChangeAccess, ChangeLimits, ChangeSetting, ForceRelease, ForeignGrant, LimitChange, RedisMove, Setting, StoredLimit,
 };
 use parking_lot::Mutex;
 use tracing::field::display;
@@ -25,6 +26,7 @@ const TEXT_BYTES_MAX: usize = 512;
 #[derive(Debug)]
 pub(crate) enum AuditAction {
     ForceRelease(ForceRelease),
+    CancelWaiters(CancelWaitersRequest),
     /// Any other call that ends, converts or shortens the lock of another principal.
     OverrideOwner {
         call: &'static str,
@@ -112,6 +114,10 @@ impl AuditGuard {
                     ("force_release", truncate_if_failed(name), token.0, truncate_if_failed(reason));
                 info!(target: AUDIT_TARGET, act, api, peer, caller, namespace, lock, token, reason, result, why, left_out);
             }
+            AuditAction::CancelWaiters(CancelWaitersRequest { namespace, name, owner }) => {
+                let (act, lock, owner) = ("cancel_waiters", truncate_text(name), truncate_text(owner));
+                info!(target: AUDIT_TARGET, act, api, peer, caller, namespace, lock, owner, result, why, left_out);
+            }
             AuditAction::OverrideOwner { call, grant: ForeignGrant { owner, namespace, lock, token } } => {
                 let (act, token) = ("override_owner", token.0);
                 info!(target: AUDIT_TARGET, act, api, peer, caller, call, owner, namespace, lock, token, result, why, left_out);
@@ -160,6 +166,12 @@ impl AuditGuard {
                         let act = if is_set { "set_rate_limit" } else { "remove_rate_limit" };
                         let per_second = is_set.then_some(per_second);
                         info!(target: AUDIT_TARGET, act, api, peer, caller, name, per_second, result, why, left_out);
+                    }
+                    Setting::Semaphore { namespace, name, limit: StoredLimit { slot_count, excluded } } => {
+                        let act = if is_set { "set_semaphore" } else { "unset_semaphore" };
+                        let (lock, limit) = (truncate_if_failed(name), is_set.then_some(slot_count));
+                        let exclude = (!excluded.is_empty()).then(|| truncate_if_failed(&format!("{excluded:?}")));
+                        info!(target: AUDIT_TARGET, act, api, peer, caller, namespace, lock, limit, exclude, result, why, left_out);
                     }
                     // No call can change these.
                     Setting::MetricsKey(_) | Setting::DaprAppIdRequired => {}

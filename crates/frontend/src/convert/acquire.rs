@@ -7,11 +7,11 @@ use leasehold_state_machine::{
     SetValueOutcome,
 };
 
-use super::lock::holder;
+use super::lock::{holder, single_slot};
 use super::{grant, loss_reason, wire_mode};
 
 fn acquire_response(result: AcquireResult) -> v1::AcquireResponse {
-    v1::AcquireResponse { result: Some(result) }
+    v1::AcquireResponse { result: Some(result), priority: 0 }
 }
 
 pub(crate) fn granted_response(granted: GrantOutcome) -> v1::AcquireResponse {
@@ -28,7 +28,12 @@ pub(crate) fn granted_response(granted: GrantOutcome) -> v1::AcquireResponse {
 }
 
 pub(crate) fn grants(grants: &[GrantedLock]) -> Vec<v1::Grant> {
-    grants.iter().map(|lock| v1::Grant { slot: lock.slot, ..grant(lock.name.clone(), lock.mode, lock.token) }).collect()
+    let to_message = |GrantedLock { name, mode, token, slots }: &GrantedLock| v1::Grant {
+        slot: single_slot(slots),
+        slots: slots.clone(),
+        ..grant(name.clone(), *mode, *token)
+    };
+    grants.iter().map(to_message).collect()
 }
 
 pub(crate) fn held_response(held: HeldOutcome) -> v1::AcquireResponse {

@@ -1,7 +1,9 @@
 //! Converts views of locks and fencing tokens to protobuf messages.
 
 use leasehold_proto::v1;
-use leasehold_state_machine::{GrantView, HolderView, LockView, ReservationView, StateMachine, TokenView, WaiterView};
+use leasehold_state_machine::{
+    GrantView, HolderView, LockView, ReservationView, SemaphoreView, StateMachine, TokenView, WaiterView,
+};
 use prost::Message;
 
 use super::{WireMode, loss, loss_reason, saturating_u32, wire_mode};
@@ -41,7 +43,18 @@ pub(crate) fn lock_info(state: &StateMachine, view: LockView, revision: u64) -> 
         delay_left_ms: view.delay_left_ms,
         loss: view.last_lost.map(loss),
         reservations: convert_within_limit(view.reservations, reservation),
+        semaphore: view.semaphore.map(|SemaphoreView { limit, used_permits, draining_slots }| v1::SemaphoreInfo {
+            limit: limit.slot_count,
+            excluded: limit.excluded.into_iter().collect(),
+            used_permits,
+            draining_slots,
+        }),
     }
+}
+
+/// Returns the slot of a grant of one permit.
+pub(super) fn single_slot(slots: &[u32]) -> Option<u32> {
+    if let [slot] = slots { Some(*slot) } else { None }
 }
 
 /// Converts a principal's grant, adjusting its times for the `elapsed_ms` since the view was taken.
@@ -80,7 +93,8 @@ pub(super) fn holder(view: HolderView) -> v1::Holder {
         version: view.version,
         value: view.value.into(),
         principal: view.principal,
-        slot: view.slot,
+        slot: single_slot(&view.slots),
+        slots: view.slots,
         min_hold_ms: view.min_hold_ms,
         permits,
         limit,
@@ -91,9 +105,9 @@ pub(super) fn holder(view: HolderView) -> v1::Holder {
 }
 
 fn reservation(view: ReservationView) -> v1::Reservation {
-    let ReservationView { token, owner, mode, slot, left_ms } = view;
+    let ReservationView { token, owner, mode, slots, left_ms } = view;
     let WireMode { mode, permits, limit } = wire_mode(mode);
-    v1::Reservation { token: token.0, owner, mode, permits, limit, slot, left_ms }
+    v1::Reservation { token: token.0, owner, mode, permits, limit, slot: single_slot(&slots), slots, left_ms }
 }
 
 fn waiter(view: WaiterView) -> v1::Waiter {
@@ -110,6 +124,8 @@ fn waiter(view: WaiterView) -> v1::Waiter {
         converts: view.converted_token.map_or(0, |token| token.0),
         permits,
         limit,
+        priority: view.priority,
+        oversized: view.is_oversized,
     }
 }
 
@@ -144,7 +160,7 @@ mod tests {
             version: 0,
             value: vec![7; 4096].into(),
             principal: "p".repeat(128),
-            slot: None,
+            slots: Vec::new(),
             min_hold_ms: 0,
         };
         let view = LockView {

@@ -45,7 +45,7 @@ fn wire_mode(mode: Mode) -> WireMode {
 
 fn grant(name: String, mode: Mode, token: FencingToken) -> v1::Grant {
     let WireMode { mode, permits, limit } = wire_mode(mode);
-    v1::Grant { name, mode, token: token.0, permits, limit, slot: None }
+    v1::Grant { name, mode, token: token.0, permits, limit, slot: None, slots: Vec::new() }
 }
 
 pub(crate) fn loss_reason(reason: Option<LossReason>) -> v1::LossReason {

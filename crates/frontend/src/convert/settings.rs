@@ -12,6 +12,10 @@ pub(crate) fn setting(setting: &Setting) -> Option<v1::Setting> {
         }
         Setting::Tracked(pattern) => Kind::Tracked(tracked_pattern(&pattern)),
         Setting::RateLimit { principal, per_second } => Kind::RateLimit(v1::RateLimit { principal, per_second }),
+        Setting::Semaphore { namespace, name, limit } => {
+            let exclude = limit.excluded.into_iter().collect();
+            Kind::Semaphore(v1::Semaphore { namespace, name, limit: Some(limit.slot_count), exclude })
+        }
         Setting::MetricsKey(_) | Setting::DaprAppIdRequired => return None,
     };
     Some(v1::Setting { kind: Some(kind) })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold_consensus::{InitError, RaiseLevelError, ReadError, SubmitError, TransferLeaderError};
 use leasehold_proto::stop_queue;
-use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Outcome, Rejection, Revision};
+use leasehold_state_machine::{Attempt, Denial, DenialReason, LeaseId, Outcome, Rejection, Revision, Role};
 
 pub(crate) type CallResult<T> = Result<T, CallError>;
 
@@ -184,13 +184,12 @@ pub enum CallError {
         /// The nodes that still accept plaintext, or whose setting is unknown.
         nodes: String,
     },
-    /// A client tried to force-release a lock or close a session over HTTP without admin credentials.
+    /// A client tried to force-release a lock, cancel waiters or close a session over HTTP without credentials.
     #[error(
-        "force-releasing locks requires an admin token (`leasehold access grant NAME --role admin`) or, \
-         if the cluster does not require tokens, this node's console-password: send it as `Authorization: Bearer \
-         ...`; nothing was done"
+        "this call requires a token (`leasehold access grant NAME --role {0}`) or, if the cluster does not require \
+         tokens, this node's console-password: send it as `Authorization: Bearer ...`; nothing was done"
     )]
-    AdminRequired,
+    OperatorRequired(Role),
     /// The node is shutting down.
     #[error("this node is stopping")]
     Stopping,
@@ -396,6 +395,8 @@ impl CallError {
                 | Rejection::Superseded { .. }
                 | Rejection::NoSession { .. }
                 | Rejection::PermitLimitConflict { .. }
+                | Rejection::MixedPermitLimits { .. }
+                | Rejection::WaitCancelled { .. }
                 | Rejection::NotHeld { .. }
                 | Rejection::FormatLevel { .. }
                 | Rejection::ClosedToRedis { .. }
@@ -414,7 +415,7 @@ impl CallError {
             | Self::PlaintextPeers { .. }
             | Self::UnknownPrincipal(_)
             | Self::PrincipalConflict(_)
-            | Self::AdminRequired
+            | Self::OperatorRequired(_)
             | Self::NoClusterSecret
             | Self::SessionMismatch { .. }
             | Self::HoldMismatch
@@ -443,7 +444,7 @@ impl CallError {
         match self {
             Self::Denied(denial) => Some(&denial.reason),
             Self::Rejected(Rejection::Denied(denied)) => Some(denied),
-            Self::AdminRequired => Some(&DenialReason::TokenRequired),
+            Self::OperatorRequired(_) => Some(&DenialReason::TokenRequired),
             Self::NoClusterSecret => Some(&DenialReason::SecretRequired),
             _ => None,
         }

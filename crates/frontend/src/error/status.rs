@@ -43,7 +43,7 @@ fn status_parts(error: &CallError) -> (Code, &'static str, String) {
         CallError::UnknownPrincipal(_) => (Code::NotFound, "NO_CALLER", "name".into()),
         CallError::PrincipalConflict(_) => (Code::FailedPrecondition, "CALLER_CONFLICT", no_field()),
         CallError::PlaintextPeers { .. } => (Code::FailedPrecondition, "PEERS_IN_PLAINTEXT", no_field()),
-        CallError::AdminRequired => (Code::Unauthenticated, "TOKEN_NEEDED", no_field()),
+        CallError::OperatorRequired(_) => (Code::Unauthenticated, "TOKEN_NEEDED", no_field()),
         CallError::Stopping => (Code::Unavailable, "STOPPING", no_field()),
         CallError::NotReady { .. } => (Code::Unavailable, "NOT_READY", no_field()),
         // gRPC libraries never generate these two codes, and no other error of `MutexService` has them.
@@ -147,6 +147,8 @@ fn rejection_parts(rejection: &Rejection) -> (Code, &'static str, String) {
         Rejection::Superseded { .. } => (Code::Aborted, "SUPERSEDED", no_field()),
         Rejection::NoSession { .. } => (Code::NotFound, "NO_SESSION", "session".into()),
         Rejection::PermitLimitConflict { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", "limit".into()),
+        Rejection::MixedPermitLimits { .. } => (Code::FailedPrecondition, "LIMIT_CONFLICT", no_field()),
+        Rejection::WaitCancelled { .. } => (Code::FailedPrecondition, "WAIT_CANCELLED", no_field()),
         Rejection::NotHeld { .. } => (Code::FailedPrecondition, "NOT_HELD", "replaces".into()),
         Rejection::FormatLevel { .. } => (Code::FailedPrecondition, "LEVEL_TOO_LOW", no_field()),
         Rejection::OutdatedAccessVersion { .. } => (Code::FailedPrecondition, "ACCESS_OUTDATED", "version".into()),

@@ -57,10 +57,11 @@ impl LockService for GrpcHandler {
         let permit =
             if request.get_ref().wait_ms.is_some() { call_limits::acquire_wait_permit(&request) } else { Ok(None) };
         let (call, time, client, message) = begin_call(&self.calls, name, request);
+        let priority = message.priority;
         match self.calls.locks.acquire(message, WaitRoom::of(&permit), time, client).await {
             Ok(acquired) => {
                 call.finish_with_label(acquired.result_label());
-                Ok(Response::new(acquired.into_response()))
+                Ok(Response::new(acquired.with_priority(priority).into_response()))
             }
             Err(error) => finish_call(call, &client, Err(error)),
         }
@@ -77,6 +78,7 @@ impl LockService for GrpcHandler {
         locks.open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse;
         locks.set_value(v1::SetValueRequest) -> v1::SetValueResponse;
         locks.force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse;
+        locks.cancel_waiters(v1::CancelWaitersRequest) -> v1::CancelWaitersResponse;
         reads.check_token(v1::CheckTokenRequest) -> v1::CheckTokenResponse;
         reads.get_session(v1::GetSessionRequest) -> v1::GetSessionResponse;
         reads.list_sessions(v1::ListSessionsRequest) -> v1::ListSessionsResponse;

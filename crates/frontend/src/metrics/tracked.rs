@@ -25,8 +25,8 @@ const LOCK_METRICS: [LockMetric; 14] = [
     ("leasehold_tracked_holder_age_seconds", "Age of a tracked lock's oldest current grant, or 0", |view| {
         Some(view.lock.as_ref().and_then(|lock| lock.holders.first()).map_or(0.0, |holder| seconds(holder.held_ms)))
     }),
-    ("leasehold_tracked_longest_wait_seconds", "Age of the first request in a tracked lock's queue, or 0", |view| {
-        Some(view.lock.as_ref().and_then(|lock| lock.waiters.first()).map_or(0.0, |waiter| seconds(waiter.waited_ms)))
+    ("leasehold_tracked_longest_wait_seconds", "Age of the oldest request in a tracked lock's queue, or 0", |view| {
+        Some(view.lock.as_ref().map_or(0.0, |lock| seconds(lock.longest_wait_ms)))
     }),
     ("leasehold_tracked_last_grant_timestamp_seconds", "Unix time of a tracked lock's last grant, if any", |view| {
         view.history.last_run_unix_ms().map(seconds)

@@ -29,6 +29,7 @@ pub(crate) fn acquire_request(
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
         min_hold_ms: message.min_hold_ms,
+        priority: message.priority,
     };
     rules::check_id_and_attempt(&acquire)?;
     Ok(acquire)

@@ -108,6 +108,7 @@ pub(crate) fn hold_request(
         lock_delay_ms: message.lock_delay_ms,
         value: message.value.into(),
         min_hold_ms: message.min_hold_ms,
+        priority: message.priority,
     };
     Ok(Hold { acquire, token: (message.token != 0).then_some(FencingToken(message.token)), call: None })
 }

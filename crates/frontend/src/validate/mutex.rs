@@ -31,6 +31,7 @@ pub(crate) struct MutexHold {
     owner: String,
     value: Bytes,
     min_hold_ms: u64,
+    priority: i32,
 }
 
 impl MutexHold {
@@ -51,6 +52,7 @@ impl MutexHold {
             limit,
             value,
             min_hold_ms,
+            priority,
         } = message;
         let mode = match (shared, limit) {
             (false, 0) => Mode::Exclusive,
@@ -68,6 +70,7 @@ impl MutexHold {
             owner: owner_or_default(owner, address),
             value: value.into(),
             min_hold_ms: min_hold_ms.into(),
+            priority,
         })
     }
 
@@ -80,7 +83,7 @@ impl MutexHold {
 
     fn decode(handle: &str, address: Option<SocketAddr>) -> Option<(Self, FencingToken)> {
         let bytes = URL_SAFE_NO_PAD.decode(handle.trim()).ok()?;
-        let v1::HoldRequest { namespace, id, locks, ttl_ms, token, value, min_hold_ms, .. } =
+        let v1::HoldRequest { namespace, id, locks, ttl_ms, token, value, min_hold_ms, priority, .. } =
             v1::HoldRequest::decode(&*bytes).ok()?;
         let [lock] = lock_requests(locks).ok()?.try_into().ok()?;
         let id = HoldSecret::parse("handle", &id).ok()?;
@@ -93,6 +96,7 @@ impl MutexHold {
             owner: owner_or_default(String::new(), address),
             value: value.into(),
             min_hold_ms,
+            priority,
         };
         // Without a token, a renewal would acquire the lock.
         (token != 0).then_some((hold, FencingToken(token)))
@@ -100,8 +104,8 @@ impl MutexHold {
 
     /// Returns the handle of the hold, which has been granted `token`. It omits defaults, to stay short.
     pub(crate) fn handle(&self, token: FencingToken) -> String {
-        let Self { id, namespace, lock: LockRequest { name, mode }, ttl_ms, value, min_hold_ms, .. } = self;
-        let (name, ttl_ms, min_hold_ms) = (name.clone(), *ttl_ms, *min_hold_ms);
+        let Self { id, namespace, lock: LockRequest { name, mode }, ttl_ms, value, min_hold_ms, priority, .. } = self;
+        let (name, ttl_ms, min_hold_ms, priority) = (name.clone(), *ttl_ms, *min_hold_ms, *priority);
         let lock = match *mode {
             Mode::Exclusive => v1::LockRequest { name, ..Default::default() },
             Mode::Shared => v1::LockRequest { name, mode: v1::Mode::Shared.into(), ..Default::default() },
@@ -118,6 +122,7 @@ impl MutexHold {
             token: token.0,
             value: value.to_vec(),
             min_hold_ms,
+            priority,
             ..Default::default()
         };
         URL_SAFE_NO_PAD.encode(renewal.encode_to_vec())
@@ -139,6 +144,7 @@ impl MutexHold {
             lock_delay_ms: 0,
             value: self.value.clone(),
             min_hold_ms: self.min_hold_ms,
+            priority: self.priority,
         };
         Hold { acquire, token, call: None }
     }

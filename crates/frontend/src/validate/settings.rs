@@ -2,12 +2,17 @@
 
 use leasehold_proto::v1;
 use leasehold_proto::v1::change_setting_request::Change;
-use leasehold_state_machine::{ACCESS_NAME_BYTES_MAX, ChangeSetting, Setting, TrackedPattern, validate as rules};
+use leasehold_state_machine::{
+    ACCESS_NAME_BYTES_MAX, ChangeSetting, Setting, StoredLimit, TrackedPattern, validate as rules,
+};
 
 use crate::error::{CallError, CallResult};
 
 pub(crate) fn setting_change(message: v1::ChangeSettingRequest) -> CallResult<ChangeSetting> {
     match message.change {
+        Some(Change::Set(v1::Setting {
+            kind: Some(v1::setting::Kind::Semaphore(v1::Semaphore { limit: None, .. })),
+        })) => Err(CallError::invalid("limit", "is required: 0 pauses the semaphore")),
         Some(Change::Set(message)) => setting(message).map(ChangeSetting::Set),
         Some(Change::Remove(message)) => setting(message).map(ChangeSetting::Remove),
         None => Err(CallError::invalid("change", "is required")),
@@ -36,6 +41,11 @@ fn setting(message: v1::Setting) -> CallResult<Setting> {
         Some(v1::setting::Kind::RateLimit(v1::RateLimit { principal, per_second })) => {
             rules::check_text("principal", &principal, ACCESS_NAME_BYTES_MAX)?;
             Ok(Setting::RateLimit { principal, per_second })
+        }
+        Some(v1::setting::Kind::Semaphore(v1::Semaphore { namespace, name, limit, exclude })) => {
+            super::lock_name("name", &name)?;
+            let limit = StoredLimit { slot_count: limit.unwrap_or_default(), excluded: exclude.into_iter().collect() };
+            Ok(Setting::Semaphore { namespace: super::namespace(namespace)?, name, limit })
         }
         None => Err(CallError::invalid("kind", "is missing, or requires a newer version of Leasehold on this node")),
     }

@@ -197,7 +197,7 @@ mod tests {
         let (token, lease) = (FencingToken(7), LeaseId(1));
         let locks = vec![LockRequest { name: name.clone(), mode }];
         let queued = EventKind::Queued { request, attempt: 1, locks, owner: "bob".into(), lease: None };
-        let grants = [GrantedLock { name: name.clone(), mode, token, slot: None }].into_iter().collect();
+        let grants = [GrantedLock { name: name.clone(), mode, token, slots: Vec::new() }].into_iter().collect();
         let grant = GrantOutcome { lease, grants, left_ms: 0, confirm: true, forced: 0, min_hold_ms: 0 };
         let grant = EventKind::Granted { request, attempt: 2, grant, owner: "bob".into() };
         let (reason, note) = (LossReason::Expired, String::new());

@@ -99,7 +99,7 @@ mod tests {
     /// Adds a grant at the log index `token`, and its release at the next one.
     fn add_cycle(index: &mut HistoryIndex, namespace: &str, name: &str, token: u64) {
         let (lease, mode, owner) = (LeaseId(1), Mode::Exclusive, || "me".into());
-        let grants = [GrantedLock { name: name.into(), mode, token: FencingToken(token), slot: None }].into();
+        let grants = [GrantedLock { name: name.into(), mode, token: FencingToken(token), slots: Vec::new() }].into();
         let grant = GrantOutcome { lease, grants, left_ms: 0, confirm: false, forced: 0, min_hold_ms: 0 };
         let granted = EventKind::Granted { request: RequestId::default(), attempt: 1, grant, owner: owner() };
         let released = EventKind::GrantEnded {

@@ -167,8 +167,12 @@ mod tests {
     }
 
     fn sample_events() -> Vec<Event> {
-        let lock =
-            |name: &str| GrantedLock { name: name.into(), mode: Mode::Shared, token: FencingToken(4), slot: None };
+        let lock = |name: &str| GrantedLock {
+            name: name.into(),
+            mode: Mode::Shared,
+            token: FencingToken(4),
+            slots: Vec::new(),
+        };
         let granted = GrantOutcome {
             lease: LeaseId(1 << 90),
             grants: [lock("a/1"), lock("b")].into(),

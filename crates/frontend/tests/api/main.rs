@@ -37,6 +37,7 @@ mod no_leader;
 mod operators;
 mod outages;
 mod permissions;
+mod queues;
 #[path = "../redis/resp.rs"]
 #[allow(dead_code, reason = "another suite uses the rest")]
 mod resp;

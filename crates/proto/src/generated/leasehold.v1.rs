@@ -49,6 +49,8 @@ pub struct AcquireRequest {
     pub value: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint64, tag = "15")]
     pub min_hold_ms: u64,
+    #[prost(sint32, tag = "16")]
+    pub priority: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Grant {
@@ -64,9 +66,13 @@ pub struct Grant {
     pub limit: u32,
     #[prost(uint32, optional, tag = "6")]
     pub slot: ::core::option::Option<u32>,
+    #[prost(uint32, repeated, tag = "7")]
+    pub slots: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AcquireResponse {
+    #[prost(sint32, tag = "6")]
+    pub priority: i32,
     #[prost(oneof = "acquire_response::Result", tags = "1, 2, 3, 4, 5")]
     pub result: ::core::option::Option<acquire_response::Result>,
 }
@@ -314,6 +320,23 @@ pub struct ForceReleaseResponse {
     pub released: bool,
     #[prost(enumeration = "LossReason", tag = "2")]
     pub reason: i32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelWaitersRequest {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub owner: ::prost::alloc::string::String,
+}
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CancelWaitersResponse {
+    #[prost(uint32, tag = "1")]
+    pub cancelled: u32,
+    #[prost(uint32, tag = "2")]
+    pub denied: u32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CheckTokenRequest {
@@ -604,6 +627,20 @@ pub struct LockInfo {
     pub holder_count: u32,
     #[prost(message, repeated, tag = "12")]
     pub reservations: ::prost::alloc::vec::Vec<Reservation>,
+    #[prost(message, optional, tag = "13")]
+    pub semaphore: ::core::option::Option<SemaphoreInfo>,
+}
+#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SemaphoreInfo {
+    #[prost(uint32, tag = "1")]
+    pub limit: u32,
+    #[prost(uint32, repeated, tag = "2")]
+    pub excluded: ::prost::alloc::vec::Vec<u32>,
+    #[prost(uint64, tag = "3")]
+    pub used_permits: u64,
+    #[prost(uint32, repeated, tag = "4")]
+    pub draining_slots: ::prost::alloc::vec::Vec<u32>,
 }
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -622,6 +659,8 @@ pub struct Reservation {
     pub slot: ::core::option::Option<u32>,
     #[prost(uint64, tag = "7")]
     pub left_ms: u64,
+    #[prost(uint32, repeated, tag = "8")]
+    pub slots: ::prost::alloc::vec::Vec<u32>,
 }
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -674,6 +713,8 @@ pub struct Holder {
     pub renewed: bool,
     #[prost(uint64, tag = "18")]
     pub lock_delay_ms: u64,
+    #[prost(uint32, repeated, tag = "19")]
+    pub slots: ::prost::alloc::vec::Vec<u32>,
 }
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -700,6 +741,10 @@ pub struct Waiter {
     pub permits: u32,
     #[prost(uint32, tag = "11")]
     pub limit: u32,
+    #[prost(sint32, tag = "12")]
+    pub priority: i32,
+    #[prost(bool, tag = "13")]
+    pub oversized: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConnectRequest {
@@ -1245,6 +1290,30 @@ pub mod lock_service_client {
                 .insert(GrpcMethod::new("leasehold.v1.LockService", "ForceRelease"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn cancel_waiters(
+            &mut self,
+            request: impl tonic::IntoRequest<super::CancelWaitersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelWaitersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::SliceCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/leasehold.v1.LockService/CancelWaiters",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("leasehold.v1.LockService", "CancelWaiters"));
+            self.inner.unary(req, path, codec).await
+        }
         pub async fn get(
             &mut self,
             request: impl tonic::IntoRequest<super::GetRequest>,
@@ -1478,6 +1547,13 @@ pub mod lock_service_server {
             request: tonic::Request<super::ForceReleaseRequest>,
         ) -> std::result::Result<
             tonic::Response<super::ForceReleaseResponse>,
+            tonic::Status,
+        >;
+        async fn cancel_waiters(
+            &self,
+            request: tonic::Request<super::CancelWaitersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::CancelWaitersResponse>,
             tonic::Status,
         >;
         async fn get(
@@ -1991,6 +2067,51 @@ pub mod lock_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ForceReleaseSvc(inner);
+                        let codec = crate::codec::SliceCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/leasehold.v1.LockService/CancelWaiters" => {
+                    #[allow(non_camel_case_types)]
+                    struct CancelWaitersSvc<T: LockService>(pub Arc<T>);
+                    impl<
+                        T: LockService,
+                    > tonic::server::UnaryService<super::CancelWaitersRequest>
+                    for CancelWaitersSvc<T> {
+                        type Response = super::CancelWaitersResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::CancelWaitersRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as LockService>::cancel_waiters(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = CancelWaitersSvc(inner);
                         let codec = crate::codec::SliceCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -2677,7 +2798,7 @@ pub struct BackupResponse {
 #[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Setting {
-    #[prost(oneof = "setting::Kind", tags = "1, 2, 3")]
+    #[prost(oneof = "setting::Kind", tags = "1, 2, 3, 4")]
     pub kind: ::core::option::Option<setting::Kind>,
 }
 /// Nested message and enum types in `Setting`.
@@ -2690,7 +2811,20 @@ pub mod setting {
         Tracked(super::TrackedPattern),
         #[prost(message, tag = "3")]
         RateLimit(super::RateLimit),
+        #[prost(message, tag = "4")]
+        Semaphore(super::Semaphore),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Semaphore {
+    #[prost(string, tag = "1")]
+    pub namespace: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint32, optional, tag = "3")]
+    pub limit: ::core::option::Option<u32>,
+    #[prost(uint32, repeated, tag = "4")]
+    pub exclude: ::prost::alloc::vec::Vec<u32>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RedisDatabase {
@@ -5544,9 +5678,13 @@ pub struct HoldRequest {
     pub min_hold_ms: u64,
     #[prost(bytes = "vec", tag = "14")]
     pub value: ::prost::alloc::vec::Vec<u8>,
+    #[prost(sint32, tag = "15")]
+    pub priority: i32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HoldResponse {
+    #[prost(sint32, tag = "5")]
+    pub priority: i32,
     #[prost(oneof = "hold_response::State", tags = "1, 2, 3, 4")]
     pub state: ::core::option::Option<hold_response::State>,
 }
@@ -5993,6 +6131,8 @@ pub struct MutexLockRequest {
     pub value: ::prost::alloc::vec::Vec<u8>,
     #[prost(uint32, tag = "10")]
     pub min_hold_ms: u32,
+    #[prost(sint32, tag = "11")]
+    pub priority: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MutexLockResponse {
@@ -6006,6 +6146,8 @@ pub struct MutexLockResponse {
     pub valid_for_ms: u32,
     #[prost(uint32, optional, tag = "5")]
     pub slot: ::core::option::Option<u32>,
+    #[prost(sint32, tag = "6")]
+    pub priority: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MutexRenewRequest {

@@ -21,14 +21,17 @@ impl AdminCalls {
         self.context.prepare_read(false, time, &client, ALL_NAMESPACES).await?;
         let state = self.context.state();
         client.check_authenticated(&state)?;
-        let is_readable = |setting: &&Setting| match setting {
-            Setting::RedisDatabase { namespace, .. } | Setting::Tracked(TrackedPattern { namespace, .. }) => {
+        let is_readable = |setting: &Setting| match setting {
+            Setting::RedisDatabase { namespace, .. }
+            | Setting::Semaphore { namespace, .. }
+            | Setting::Tracked(TrackedPattern { namespace, .. }) => {
                 client.check_role(&state, Role::Read, namespace).is_ok()
             }
             Setting::RateLimit { .. } => client.check_role(&state, Role::Admin, ALL_NAMESPACES).is_ok(),
             Setting::MetricsKey(_) | Setting::DaprAppIdRequired => false,
         };
-        let settings = state.settings().iter().filter(is_readable).filter_map(convert::setting).collect();
+        let settings =
+            state.all_settings().filter(is_readable).filter_map(|setting| convert::setting(&setting)).collect();
         Ok(v1::ListSettingsResponse { settings })
     }
 
@@ -46,10 +49,9 @@ impl AdminCalls {
         let response = v1::ChangeSettingResponse { setting: convert::setting(setting), previous };
         let audit = self.context.begin_audit(client, AuditAction::ChangeSetting(change.clone()));
         let changed = async {
-            let namespace = match &change {
-                ChangeSetting::Set(Setting::Tracked(pattern)) | ChangeSetting::Remove(Setting::Tracked(pattern)) => {
-                    &pattern.namespace
-                }
+            let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &change;
+            let namespace = match setting {
+                Setting::Tracked(TrackedPattern { namespace, .. }) | Setting::Semaphore { namespace, .. } => namespace,
                 _ => ALL_NAMESPACES,
             };
             self.context.check_may_administer(&client, namespace)?;
@@ -68,7 +70,7 @@ impl AdminCalls {
     /// Fills in the fields that the node supplies. Returns the setting that the change replaces or removes.
     fn complete_setting_change(&self, change: &mut ChangeSetting) -> Option<Setting> {
         let (ChangeSetting::Set(setting) | ChangeSetting::Remove(setting)) = &*change;
-        let previous = self.context.state().settings().iter().find(|other| other.has_same_subject(setting)).cloned();
+        let previous = self.context.state().all_settings().find(|other| other.has_same_subject(setting));
         match (change, &previous) {
             (
                 ChangeSetting::Remove(Setting::RedisDatabase { namespace, .. }),

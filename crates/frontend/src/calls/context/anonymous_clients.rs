@@ -41,7 +41,7 @@ impl CallContext {
     }
 
     /// Returns whether `operation` must pass [`Self::check_ownership`] before it is submitted.
-    pub(super) fn needs_ownership_check(
+    pub(in crate::calls) fn needs_ownership_check(
         &self,
         state: &StateMachine,
         client: &ClientContext,

@@ -19,7 +19,8 @@ use leasehold_consensus::SubmitError;
 use leasehold_failpoints::failpoint;
 use leasehold_proto::v1;
 use leasehold_state_machine::{
-    Acquire, CancelAcquire, HeldOutcome, LeaseRequest, LogTime, LossReason, Operation, Outcome, Role, Wait as WaitMode,
+    Acquire, CancelAcquire, HeldOutcome, LeaseRequest, LogTime, LossReason, Operation, Outcome, RequestId, Role,
+    Wait as WaitMode,
 };
 use tokio::time::timeout_at;
 
@@ -367,6 +368,9 @@ impl LockCalls {
             WaitEnd::Granted(granted) => Ok(granted_response(granted, guard, client)),
             WaitEnd::TimedOut => Ok(unguarded_response(convert::wait_ended_response(self.queue_length(queue)), guard)),
             WaitEnd::RequestEnded(ended) if ended.reason == LossReason::Cancelled => {
+                if let Err(cancelled) = self.check_not_cancelled(queue.request) {
+                    return Err(unguarded_error(cancelled, guard));
+                }
                 // The wait may have been canceled because its principal was revoked.
                 if let Err(revoked) = client.check_authenticated(&self.context.state()) {
                     return Err(unguarded_error(revoked, guard));
@@ -409,8 +413,9 @@ impl LockCalls {
     }
 }
 
-/// Identifies the wait queue of an acquire's first lock.
+/// Identifies an acquire, and the wait queue of its first lock.
 struct QueueKey {
+    request: RequestId,
     namespace: String,
     lock: String,
 }
@@ -418,7 +423,7 @@ struct QueueKey {
 impl QueueKey {
     fn from_acquire(acquire: &Acquire) -> Self {
         let lock = acquire.locks.first().map(|lock| lock.name.clone()).unwrap_or_default();
-        Self { namespace: acquire.namespace.clone(), lock }
+        Self { request: acquire.request, namespace: acquire.namespace.clone(), lock }
     }
 }
 

@@ -104,8 +104,9 @@ impl LockCalls {
         time: CallTiming,
         client: ClientContext,
     ) -> CallResult<v1::HoldResponse> {
+        let priority = message.priority;
         let validated = ValidatedHold { room, ..self.validate_hold(message, &client)? };
-        Ok(v1::HoldResponse { state: Some(self.run_hold(validated, time, client).await?) })
+        Ok(v1::HoldResponse { state: Some(self.run_hold(validated, time, client).await?), priority })
     }
 
     pub(crate) fn validate_hold(&self, message: v1::HoldRequest, client: &ClientContext) -> CallResult<ValidatedHold> {
@@ -278,7 +279,10 @@ impl LockCalls {
                         held_state(&granted, names, ttl_ms.min(granted.left_ms), &client)
                     }
                     Ok(HoldUpdate::WaitEnded(reason @ LossReason::Released)) => lost_state(Some(reason), String::new()),
-                    Ok(HoldUpdate::WaitEnded(_)) => State::Waiting(v1::HoldWaiting::default()),
+                    Ok(HoldUpdate::WaitEnded(_)) => {
+                        self.check_not_cancelled(request)?;
+                        State::Waiting(v1::HoldWaiting::default())
+                    }
                     Ok(HoldUpdate::NoLeader) => return Err(CallError::LeaderLostStillQueued),
                     // Waiters ahead of this one may have left in the meantime.
                     _ => pending.waiting_state(

@@ -14,6 +14,7 @@ mod acquire;
 mod admission;
 mod by_owner;
 mod cancel;
+mod cancel_waiters;
 mod cleanup_schedule;
 mod generated_ids;
 mod hold;

@@ -126,6 +126,12 @@ impl WaitRegistry {
                 RequestView::Granted { attempt, grant } => {
                     table.on_attempt_event(request, attempt, || Some(WaitEnd::Granted(grant)));
                 }
+                RequestView::Cancelled(_) => {
+                    let end = WaitEnd::RequestEnded(EndedOutcome { reason: LossReason::Cancelled, token: None });
+                    if let Some(attempt) = table.attempt_of(request) {
+                        table.notify((request, attempt), || end.clone());
+                    }
+                }
                 RequestView::Ended { attempt, outcome } => {
                     table.on_attempt_event(request, attempt, || Some(wait_end_from_outcome(outcome)))
                 }

@@ -69,7 +69,7 @@ fn describe(tracked: TrackedLockView<'_>, runs: usize, lag_ms: u64, now_unix_ms:
     let lock =
         lock.unwrap_or_else(|| convert::free_lock_view(namespace.to_owned(), name.to_owned())).advanced_by(lag_ms);
     let held_ms = lock.holders.first().map_or(0, |holder| holder.held_ms);
-    let longest_wait_ms = lock.waiters.first().map_or(0, |waiter| waiter.waited_ms);
+    let longest_wait_ms = lock.longest_wait_ms;
     let last_granted_unix_ms = history.last_run_unix_ms();
     let ms_since = |unix_ms: Option<u64>| now_unix_ms.saturating_sub(unix_ms.unwrap_or(history.since_unix_ms));
     let exceeds = |ms: u64, threshold_ms: u64| threshold_ms > 0 && ms > threshold_ms;

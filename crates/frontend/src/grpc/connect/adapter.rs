@@ -35,7 +35,8 @@ pub(super) struct SingleCommandOperation {
 }
 
 enum CommandKind {
-    Acquire(CancelGuard, CountedCall),
+    /// With the priority of the request.
+    Acquire(CancelGuard, CountedCall, i32),
     Release(PendingRelease),
 }
 
@@ -110,10 +111,10 @@ impl Adapter for StreamAdapter {
         let (SingleCommandOperation { id, timer, kind }, submitted) = completion;
         let Multiplexer { calls, client, .. } = &*multiplexer;
         match kind {
-            CommandKind::Acquire(guard, counted) => {
+            CommandKind::Acquire(guard, counted, priority) => {
                 let outcome = submitted.and_then(SubmitOutcome::into_certain);
                 let acquired = calls.locks.response_for_outcome(outcome, guard, &counted, client);
-                self.responses.push(finish_acquire(id, timer, client, acquired));
+                self.responses.push(finish_acquire(id, timer, client, priority, acquired));
             }
             CommandKind::Release(pending) if PendingRelease::lacks_loss_reason(&submitted) => {
                 let (calls, client) = (Arc::clone(calls), *client);
@@ -158,7 +159,7 @@ impl Adapter for StreamAdapter {
     }
 
     fn abandon((command, submitted): Completion<Self::Command>) {
-        if let CommandKind::Acquire(mut guard, _) = command.kind {
+        if let CommandKind::Acquire(mut guard, ..) = command.kind {
             guard.record_outcome(&submitted.and_then(SubmitOutcome::into_certain));
         }
     }
@@ -173,7 +174,7 @@ impl StreamAdapter {
         message: v1::AcquireRequest,
         time: CallTiming,
     ) {
-        let may_wait = message.wait_ms.is_some();
+        let (may_wait, priority) = (message.wait_ms.is_some(), message.priority);
         // Retries get twice the limit, because the wait that a retry supersedes is still counted if it arrived on this
         // stream.
         let limit_factor = if message.attempt > 1 { 2 } else { 1 };
@@ -182,8 +183,11 @@ impl StreamAdapter {
             Err(error) => return self.fail_operation(id, timer, &multiplexer.client, &error),
         };
         if validated.is_single_command() {
-            let command =
-                SingleCommandOperation { id, timer, kind: CommandKind::Acquire(validated.guard, validated.counted) };
+            let command = SingleCommandOperation {
+                id,
+                timer,
+                kind: CommandKind::Acquire(validated.guard, validated.counted, priority),
+            };
             return multiplexer.submit(command, Operation::Acquire(validated.acquire), time);
         }
         if may_wait {
@@ -192,7 +196,7 @@ impl StreamAdapter {
         let is_wait = may_wait && validated.room.is_available();
         let (calls, client) = (Arc::clone(&multiplexer.calls), multiplexer.client);
         let future = async move {
-            finish_acquire(id, timer, &client, calls.locks.submit_acquire(validated, time, client).await)
+            finish_acquire(id, timer, &client, priority, calls.locks.submit_acquire(validated, time, client).await)
         };
         multiplexer.push_future(is_wait, Box::pin(future));
     }

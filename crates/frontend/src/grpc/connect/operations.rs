@@ -78,6 +78,7 @@ pub(super) fn finish_acquire(
     id: u64,
     call: CallTimer,
     client: &ClientContext,
+    priority: i32,
     acquired: Result<GuardedResponse, CallError>,
 ) -> PendingResponse {
     match &acquired {
@@ -86,7 +87,7 @@ pub(super) fn finish_acquire(
     }
     // A `Busy` or `Deadlock` response may be large, because it lists the holders or the cycle.
     let may_be_large = acquired.as_ref().is_ok_and(GuardedResponse::is_denied);
-    let parts = acquired.map(GuardedResponse::into_parts);
+    let parts = acquired.map(|acquired| acquired.with_priority(priority).into_parts());
     let pending = PendingResponse::new(id, parts.map(|(response, guard)| (Body::Acquire(response), guard)));
     if may_be_large { pending.mark_replaceable() } else { pending }
 }

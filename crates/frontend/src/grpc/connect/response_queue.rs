@@ -139,8 +139,8 @@ pub(super) fn error_body(error: &CallError) -> Body {
 pub(super) fn encoded_len_upper_bound(answer: &v1::Answer) -> usize {
     const SMALL_RESPONSE_BYTES_MAX: usize = 256;
     let is_small = match &answer.answer {
-        Some(Body::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)) })) => {
-            matches!(granted.grants.as_slice(), [lock] if lock.name.len() <= SMALL_RESPONSE_BYTES_MAX / 2)
+        Some(Body::Acquire(v1::AcquireResponse { result: Some(AcquireResult::Granted(granted)), .. })) => {
+            matches!(granted.grants.as_slice(), [lock] if lock.name.len() <= SMALL_RESPONSE_BYTES_MAX / 2 && lock.slots.len() <= 1)
         }
         Some(Body::Release(released)) => released.locks.is_empty(),
         _ => false,

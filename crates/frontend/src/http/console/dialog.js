@@ -57,7 +57,7 @@ export function Dialog(props) {
    if (isApiError && [401, 403].includes(error.status))
     setNeedsSecret(true);
    if (!isApiError)
-    setError("No response: the request may have taken effect. Retrying is safe.");
+    setError("No response: the request may have taken effect. Check that before you retry.");
    else if (error.reason === "TOKEN_NEEDED")
     setError(acceptsUseRole ? TOKEN_REQUIRED_MESSAGE : ADMIN_REQUIRED_MESSAGE);
    else

@@ -83,6 +83,16 @@ impl JsonFields {
         number.try_into().map_err(|_| self.field_error(name, format!("{number} is above the maximum of {}", u32::MAX)))
     }
 
+    /// Like `take_u32`, but the number can be negative.
+    pub(super) fn take_i32(&mut self, name: &'static str) -> Result<i32, CallError> {
+        let Some(value) = self.take(name)? else { return Ok(0) };
+        let text = value.as_str().map_or_else(|| value.to_string(), |text| text.trim().to_owned());
+        let number = if text.is_empty() { Ok(0) } else { text.strip_suffix(".0").unwrap_or(&text).parse() };
+        number.map_err(|_| {
+            self.field_error(name, format!("must be a small whole number, not {}", describe_value(&value)))
+        })
+    }
+
     /// Consumes a boolean field, defaulting to false.
     pub(super) fn take_bool(&mut self, name: &'static str) -> Result<bool, CallError> {
         let Some(value) = self.take(name)? else { return Ok(false) };

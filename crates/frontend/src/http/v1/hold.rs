@@ -184,6 +184,7 @@ pub(super) fn parse_hold_request(mut fields: JsonFields) -> Result<v1::HoldReque
         actor: fields.take_string("actor")?,
         lock_delay_ms: fields.take_u64("lock_delay_ms")?.unwrap_or_default(),
         min_hold_ms: fields.take_u64("min_hold_ms")?.unwrap_or_default(),
+        priority: fields.take_i32("priority")?,
         value: fields.take_string("value")?.into_bytes(),
     };
     fields.finish()?;

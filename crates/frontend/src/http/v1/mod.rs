@@ -44,7 +44,7 @@ const OPENAPI_SPEC: &str = include_str!("openapi.json");
 const OPENAPI_FILE_NAME: &str = "openapi.json";
 
 /// The endpoints, by their path under `/v1/`.
-const ENDPOINTS: [(&str, Endpoint); 18] = [
+const ENDPOINTS: [(&str, Endpoint); 19] = [
     ("mutex/lock", Endpoint::Lock),
     ("mutex/renew", Endpoint::Renew),
     ("mutex/unlock", Endpoint::Unlock),
@@ -62,6 +62,7 @@ const ENDPOINTS: [(&str, Endpoint); 18] = [
     ("watch", Endpoint::Watch),
     ("cluster", Endpoint::ClusterStatus),
     ("force-release", Endpoint::ForceRelease),
+    ("cancel", Endpoint::CancelWaiters),
     ("session/close", Endpoint::CloseSession),
 ];
 
@@ -84,6 +85,7 @@ enum Endpoint {
     Watch,
     ClusterStatus,
     ForceRelease,
+    CancelWaiters,
     CloseSession,
 }
 
@@ -211,6 +213,7 @@ impl HttpApiState {
             Endpoint::Watch => Box::pin(handler.poll_events(fields)).await,
             Endpoint::ClusterStatus => Box::pin(handler.cluster_status(fields)).await,
             Endpoint::ForceRelease => Box::pin(handler.force_release(fields)).await,
+            Endpoint::CancelWaiters => Box::pin(handler.cancel_waiters(fields)).await,
             Endpoint::CloseSession => Box::pin(handler.close_session(fields)).await,
         }
     }
@@ -238,6 +241,7 @@ impl Endpoint {
             Self::Watch => "watch_wait",
             Self::ClusterStatus => "status",
             Self::ForceRelease => "force_release",
+            Self::CancelWaiters => "cancel_waiters",
             Self::CloseSession => "close_lease",
         }
     }

@@ -45,6 +45,7 @@ impl RequestHandler<'_> {
             limit: fields.take_u32("limit")?,
             value: fields.take_string("value")?.into_bytes(),
             min_hold_ms: fields.take_u32("min_hold_ms")?,
+            priority: fields.take_i32("priority")?,
         };
         fields.finish()?;
         let (client, arrived_at) = (self.client.identity, self.timing.started_at());
@@ -55,7 +56,7 @@ impl RequestHandler<'_> {
         // Unlike a gRPC deadline, `wait_ms` limits only the wait: the client still reads a later response.
         let wait_end = wait_ms.map(|ms| arrived_at + Duration::from_millis(ms.min(u32::MAX.into())));
         let options = LockOptions { arrived_at, wait_end, deadline: None, is_retry: false };
-        let v1::MutexLockResponse { handle, fencing_token, renew_after_ms, valid_for_ms, slot } =
+        let v1::MutexLockResponse { handle, fencing_token, renew_after_ms, valid_for_ms, slot, priority: _ } =
             self.calls.locks.lock_mutex(message, options, WaitRoom::of(&permit), client).await?;
         let fencing_token = fencing_token.to_string();
         Ok(LabeledResponse::ok(&LockedJson { handle, fencing_token, renew_after_ms, valid_for_ms, slot }))

@@ -154,7 +154,7 @@ fn describe_call_error(error: &CallError) -> Option<(&'static str, String)> {
         | CallError::PrincipalConflict(_)
         | CallError::PlaintextPeers { .. }
         | CallError::NoClusterSecret
-        | CallError::AdminRequired => return None,
+        | CallError::OperatorRequired(_) => return None,
     };
     Some((kind, status::message(error)))
 }

@@ -52,6 +52,7 @@ async fn requests_and_responses_match_openapi_spec() {
         ("sessions", json!({"page_size": 10})),
         ("cluster", json!({})),
         ("force-release", json!({"name": "forced", "token": grant.token.to_string(), "reason": "test"})),
+        ("cancel", json!({"name": "a", "owner": "nobody"})),
         ("history", json!({"name": "a"})),
         ("history", json!({"namespace": "default", "name": "forced", "limit": 10})),
         ("tracked", json!({"namespace": "default", "runs": 10})),

@@ -122,6 +122,14 @@ impl Probe<'_> {
         v1::HoldRequest { id: hold_id(self.id), locks, ttl_ms: 60_000, ..Default::default() }
     }
 
+    /// Queues a hold, and returns the request that cancels it.
+    async fn prepare_waiter(&self) -> v1::CancelWaitersRequest {
+        self.acquire_lock().await;
+        let hold = v1::HoldRequest { wait_ms: Some(0), owner: "waiter".into(), ..self.hold_request() };
+        self.call_as_setup_client::<_, ()>("HoldService/Hold", hold).await;
+        v1::CancelWaitersRequest { name: self.lock_name(), owner: "waiter".into(), ..Default::default() }
+    }
+
     async fn call_as_setup_client<A, B>(&self, method: &str, request: A) -> B
     where
         A: prost::Message + Clone + 'static,
@@ -302,6 +310,11 @@ impl Probe<'_> {
                 let list = v1::ListPrincipalLocksRequest { principal: "other".into(), ..Default::default() };
                 client.call_grpc::<_, ()>("AccessService/ListLocks", list).await.is_some()
             }
+            "CancelWaiters" => {
+                let cancel = self.prepare_waiter().await;
+                client.call_grpc::<_, v1::CancelWaitersResponse>("LockService/CancelWaiters", cancel).await?.cancelled
+                    == 1
+            }
             "History" => {
                 let history = v1::HistoryRequest { name: self.lock_name(), ..Default::default() };
                 client.call_grpc::<_, ()>("LockService/History", history).await.is_some()
@@ -350,6 +363,9 @@ impl Probe<'_> {
                 Some(json!({"name": name, "token": self.acquire_lock().await.0, "reason": "stuck"})),
                 r#""released":true"#,
             ),
+            "/v1/cancel" => {
+                (Some(json!({"name": name, "owner": self.prepare_waiter().await.owner})), r#""cancelled":1"#)
+            }
             "/v1/session/close" => (Some(json!({"session": self.prepare_session().await})), r#""closed":true"#),
             "/v1.0-alpha1/lock" => (Some(dapr_body), r#""success":true"#),
             "/v1.0-alpha1/unlock" => {

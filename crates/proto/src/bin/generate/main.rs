@@ -25,12 +25,12 @@ const PEER_QUERY_PROTO_FILES: [&str; 2] =
 
 /// The messages that the Rust client exports and that only a node builds. They can gain fields without breaking a
 /// program. A message that is also part of a request is not listed, because programs must be able to build it.
-const RESPONSES: &str = "AccessEntry ChangeSettingResponse CheckTokenResponse DeadlockStep GetLimitsResponse \
-    GetSessionResponse HistoryEntry HistoryResponse Holder InitResponse LatencyResponse LimitChanged LimitInfo \
-    ListAccessResponse ListRedisMovesResponse ListTrackedResponse LockInfo Loss MetricsLabel NodeHealth NodeLatency \
-    NodeStatus PrincipalLock RaiseLevelResponse RedisRejection RedisRejections Reservation RoundTrip SessionInfo \
-    SetLimitsResponse Setting StatusResponse TopEntry TopResponse TrackedLock TrackedPatternStatus \
-    TransferLeaderResponse UnnamedCalls UnnamedUse Waiter WatchEvent";
+const RESPONSES: &str = "AccessEntry CancelWaitersResponse ChangeSettingResponse CheckTokenResponse DeadlockStep \
+    GetLimitsResponse GetSessionResponse HistoryEntry HistoryResponse Holder InitResponse LatencyResponse LimitChanged \
+    LimitInfo ListAccessResponse ListRedisMovesResponse ListTrackedResponse LockInfo Loss MetricsLabel NodeHealth \
+    NodeLatency NodeStatus PrincipalLock RaiseLevelResponse RedisRejection RedisRejections Reservation RoundTrip \
+    SemaphoreInfo SessionInfo SetLimitsResponse Setting StatusResponse TopEntry TopResponse TrackedLock \
+    TrackedPatternStatus TransferLeaderResponse UnnamedCalls UnnamedUse Waiter WatchEvent";
 const NON_EXHAUSTIVE: &str = r#"#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]"#;
 
 fn main() -> Result<(), Box<dyn Error>> {

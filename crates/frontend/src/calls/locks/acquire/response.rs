@@ -27,6 +27,12 @@ impl GuardedResponse {
         self.response
     }
 
+    /// Echoes the priority of the request, so that the client can tell that this node has not ignored it.
+    pub(crate) fn with_priority(mut self, priority: i32) -> Self {
+        self.response.priority = priority;
+        self
+    }
+
     /// Returns the value of the `result` label for metrics.
     pub(crate) fn result_label(&self) -> &'static str {
         match &self.response.result {

@@ -51,7 +51,7 @@ impl<'a> Request<'a> {
             RequestView::Unknown => RequestClass::New,
             RequestView::Waiting { .. } => RequestClass::Repeated { is_queued: true },
             RequestView::Granted { .. } if is_hold => RequestClass::Renewal,
-            RequestView::Granted { .. } => RequestClass::Repeated { is_queued: false },
+            RequestView::Granted { .. } | RequestView::Cancelled(_) => RequestClass::Repeated { is_queued: false },
             RequestView::Ended { attempt, outcome } => {
                 // After a wait or a cancellation, the next attempt starts over (M15, M22). A released hold is recorded
                 // under the highest attempt number.

@@ -13,7 +13,7 @@ use leasehold_proto::v1;
 use leasehold_proto::v1::hold_refused::Reason;
 use leasehold_proto::v1::hold_response::State;
 use leasehold_state_machine::{
-    AbandonedHold, Attempt, FencingToken, Hold, LEVEL_LOCK_CALLS, LockCall, LockCallId, Wait,
+    AbandonedHold, Attempt, FencingToken, Hold, LEVEL_LOCK_CALLS, LockCall, LockCallId, Mode, Rejection, Wait,
 };
 use rand::RngExt;
 use tokio::time::{Instant, timeout_at};
@@ -88,7 +88,7 @@ impl LockCalls {
         room: WaitRoom,
         client: ClientContext,
     ) -> CallResult<v1::MutexLockResponse> {
-        let (may_wait, is_repeatable) = (!message.try_lock, !message.request_id.is_empty());
+        let (may_wait, is_repeatable, priority) = (!message.try_lock, !message.request_id.is_empty(), message.priority);
         let hold = MutexHold::new(message, || random::rng().random(), client.address)?;
         self.context.ping()?;
         let mut call = RunningLock {
@@ -116,6 +116,7 @@ impl LockCalls {
                     renew_after_ms: if options.is_retry { 0 } else { validity.renew_after_ms() },
                     valid_for_ms: validity.valid_for_ms(),
                     slot,
+                    priority,
                 })
             }
             Err(CallError::Stopping) if call.needs_cleanup && !is_repeatable => {
@@ -125,8 +126,8 @@ impl LockCalls {
             }
             Err(CallError::HoldMismatch) => Err(CallError::invalid(
                 "request_id",
-                "already in use with a different name, namespace, mode, value, minimum hold or principal: generate a \
-                 new id for each use of a lock",
+                "already in use with a different name, namespace, mode, value, minimum hold, priority or principal: \
+                 generate a new id for each use of a lock",
             )),
             Err(invalid @ CallError::InvalidField { .. }) => {
                 call.hold.check_name(&self.context.limits(&call.hold.namespace))?;
@@ -168,7 +169,9 @@ impl RunningLock<'_> {
             let (state, sent_at, subscription) = match Box::pin(self.send(wait, None)).await {
                 Ok(sent) => sent,
                 Err(CallError::RateLimited { .. }) if self.room.is_available() && self.has_time_to_wait() => continue,
-                Err(denied @ CallError::Denied(_)) => return Err(denied),
+                Err(no @ (CallError::Denied(_) | CallError::Rejected(Rejection::WaitCancelled { .. }))) => {
+                    return Err(no);
+                }
                 // The deadline cut the last request short. The lock was busy until then.
                 Err(_) if self.has_waited && has_passed(self.options.wait_end) => return Err(self.busy_error(None)),
                 Err(error) => return Err(error),
@@ -239,7 +242,7 @@ impl RunningLock<'_> {
         };
         self.needs_cleanup = match state {
             Ok(State::Held(_) | State::Waiting(_)) | Err(CallError::Submit(SubmitError::OutcomeUnknown)) => true,
-            Ok(State::Lost(_) | State::Refused(_)) => false,
+            Ok(State::Lost(_) | State::Refused(_)) | Err(CallError::Rejected(Rejection::WaitCancelled { .. })) => false,
             Err(_) => needed_cleanup,
         };
         Ok((state?, time.started_at(), subscription))
@@ -261,9 +264,15 @@ impl RunningLock<'_> {
     }
 
     fn busy_error(&self, reason: Option<Reason>) -> CallError {
+        let state = self.calls.context.state();
+        let stored = state.stored_limit(&self.hold.namespace, &self.hold.lock.name);
+        let is_paused = stored.is_some_and(|stored| stored.capacity() == 0);
         let detail = match reason {
+            _ if is_paused && matches!(self.hold.lock.mode, Mode::Permits { .. }) => {
+                ": its semaphore is paused".to_owned()
+            }
             Some(Reason::Busy(busy)) => busy::describe(&busy),
-            _ => busy::describe_from_state(&self.calls.context.state(), &self.hold),
+            _ => busy::describe_from_state(&state, &self.hold),
         };
         CallError::LockBusy { name: self.hold.lock.name.clone(), detail }
     }
