@@ -132,14 +132,18 @@ fn response_seeds() -> Vec<Vec<u8>> {
         |name: &str, mode: v1::Mode| v1::Grant { name: name.into(), mode: mode.into(), token: 5, ..Default::default() };
     let granted = |lease: &str, confirm, grants| {
         let granted = v1::Granted { lease: lease.into(), grants, ttl_ms: 30_000, confirm, ..Default::default() };
-        Answer::Acquire(v1::AcquireResponse { result: Some(v1::acquire_response::Result::Granted(granted)) })
+        Answer::Acquire(v1::AcquireResponse {
+            priority: 0,
+            result: Some(v1::acquire_response::Result::Granted(granted)),
+        })
     };
     let released = v1::ReleasedLock { released: true, ..Default::default() };
     let renewed = v1::RenewedLease { alive: true, ttl_ms: 1_000, ..Default::default() };
     let revision = Some(v1::Revision { index: 4, ordinal: 1 });
     let holder = v1::Holder { token: 5, owner: "o".into(), left_ms: 5, held_ms: 1, ..Default::default() };
     let busy = v1::Busy { name: "a".into(), holders: vec![holder.clone()], waiters: 1, ..Default::default() };
-    let busy = Answer::Acquire(v1::AcquireResponse { result: Some(v1::acquire_response::Result::Busy(busy)) });
+    let busy =
+        Answer::Acquire(v1::AcquireResponse { priority: 0, result: Some(v1::acquire_response::Result::Busy(busy)) });
     let info = v1::LockInfo { name: "a".into(), holders: vec![holder], revision: 4, ..Default::default() };
     let event = v1::WatchEvent { revision, name: "a".into(), token: 5, ..Default::default() };
     let watch_response = v1::WatchResponse { from: revision, events: vec![event.clone(), event], progress: revision };

@@ -84,6 +84,7 @@ pub use actor::Actor;
 pub use api::access::{access, change_access, passwordless_namespaces, principal_locks};
 pub use api::activity::{latency, metrics_labels, top, tracked_locks};
 pub use api::builder::LockBuilder;
+pub use api::cancel::cancel_waiters;
 pub use api::client::Client;
 pub use api::cluster::{
     change_setting, cluster_backup, cluster_status, cluster_status_detailed, cluster_status_with_redis_rejections,
@@ -120,14 +121,15 @@ pub use leasehold_proto::v1::change_setting_request::Change as SettingChange;
 pub use leasehold_proto::v1::setting::Kind as SettingKind;
 /// Protobuf messages about locks, sessions and the cluster, which the client returns unchanged.
 pub use leasehold_proto::v1::{
-    AccessEntry, AccessRole, ChangeSettingResponse, CheckTokenResponse, DeadlockStep, DropOldAccess, EventType,
-    GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse, Holder, InitResponse,
-    LatencyResponse, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse, ListRedisMovesResponse,
-    ListTrackedResponse, LockInfo, LossReason, MetricsLabel, Mode, NodeHealth, NodeLatency, NodeStatus, OwningSide,
-    PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection, RedisRejections,
-    RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip, SessionInfo, SetLimitsResponse,
-    SetRedisMoveRequest, Setting, StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern,
-    TrackedPatternStatus, TransferLeaderResponse, UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
+    AccessEntry, AccessRole, CancelWaitersResponse, ChangeSettingResponse, CheckTokenResponse, DeadlockStep,
+    DropOldAccess, EventType, GetLimitsResponse, GetSessionResponse, GrantAccess, HistoryEntry, HistoryResponse,
+    Holder, InitResponse, LatencyResponse, LimitChange, LimitChanged, LimitInfo, LimitUnit, ListAccessResponse,
+    ListRedisMovesResponse, ListTrackedResponse, LockInfo, LossReason, MetricsLabel, Mode, NodeHealth, NodeLatency,
+    NodeStatus, OwningSide, PrincipalLock, RaiseLevelResponse, RateLimit, RedisDatabase, RedisMove, RedisRejection,
+    RedisRejections, RequireAccess, Reservation, Revision, RevokeAccess, Role, RotateAccess, RoundTrip,
+    Semaphore as SemaphoreSetting, SemaphoreInfo, SessionInfo, SetLimitsResponse, SetRedisMoveRequest, Setting,
+    StatusResponse, TopEntry, TopResponse, TrackedLock, TrackedPattern, TrackedPatternStatus, TransferLeaderResponse,
+    UnnamedCalls, UnnamedUse, Waiter, WatchEvent,
 };
 pub use loss::Loss;
 pub use mode::{Exclusive, GrantInfo, InSession, LockMode, LockSpec, OwnLease, Permits, Shared};

@@ -126,15 +126,23 @@ pub struct GrantInfo {
 
 /// The slots of an acquire's grants, by lock name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Slots(Box<[(String, u32)]>);
+pub(crate) struct Slots(Box<[(String, Vec<u32>)]>);
 
 impl Slots {
     pub(crate) fn from_wire(grants: &[v1::Grant]) -> Self {
-        Self(grants.iter().filter_map(|grant| grant.slot.map(|slot| (grant.name.clone(), slot))).collect())
+        // A node of 0.7.0 sets only `slot`.
+        let slots = |grant: &v1::Grant| grant.slot.map_or_else(|| grant.slots.clone(), |slot| vec![slot]);
+        let with_slots = grants.iter().filter(|grant| grant.slot.is_some() || !grant.slots.is_empty());
+        Self(with_slots.map(|grant| (grant.name.clone(), slots(grant))).collect())
     }
 
+    pub(crate) fn all(&self, name: &str) -> &[u32] {
+        self.0.iter().find(|(lock, _)| lock == name).map_or(&[], |(_, slots)| slots)
+    }
+
+    /// Returns the slot of a grant of one permit.
     pub(crate) fn get(&self, name: &str) -> Option<u32> {
-        self.0.iter().find(|(lock, _)| lock == name).map(|(_, slot)| *slot)
+        if let [slot] = self.all(name) { Some(*slot) } else { None }
     }
 }
 

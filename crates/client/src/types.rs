@@ -96,6 +96,12 @@ impl Acquired {
         self.slots.get(name)
     }
 
+    /// Returns the slots of one of the locks; see [`Guard::slots`](crate::Guard::slots).
+    #[must_use]
+    pub fn slots_of(&self, name: &str) -> &[u32] {
+        self.slots.all(name)
+    }
+
     /// Creates the result from `grants`, which must not be empty.
     pub(crate) fn new(grants: Vec<GrantInfo>, lease: LeaseId, ttl: Duration, deadline: Moment) -> Self {
         let GrantInfo { name, token, .. } = grants[0].clone();

@@ -9,7 +9,7 @@ from typing import Any
 
 from harness.checks import require, require_equal
 from harness.driver import Driver, Handle, Locks
-from harness.trial import ALL_APIS, HTTP_APIS, Scenario, Trial
+from harness.trial import ALL_APIS, Scenario, Trial
 
 from . import differences
 from .differences import without
@@ -467,15 +467,14 @@ async def permit_gets_lowest_free_slot(world: World) -> None:
     first, reserved = await world.locks.acquire(one), await world.locks.acquire(one, min_hold=HOUR_MS)
     await first.release()
     await reserved.release()
-    reservations = (await world.other.get(world.lock))["reservations"]
-    require_equal([(each["token"], each["slot"]) for each in reservations], [(str(reserved.token), 1)])
+    require_equal((await world.other.get(world.lock))["reservations"], [{"token": str(reserved.token), "slot": 1, "slots": [1]}])
     later = [await world.locks.acquire(one) for _ in range(2)]
     require_equal([hold.slots for hold in (first, reserved, *later)], [[0], [1], [0], [2]])
     await world.locks.acquire([(world.lock, "2/5")])
     await world.locks.start(one, wait=0).expect("busy")
 
 
-@contract(HTTP_APIS)
+@contract()
 async def several_permits_get_lowest_free_slots(world: World) -> None:
     def permits(count: int) -> Locks:
         return [(world.lock, f"{count}/600")]
@@ -492,7 +491,7 @@ async def several_permits_get_lowest_free_slots(world: World) -> None:
     require_equal([(each["slot"], each["slots"]) for each in lock["reservations"]], [(None, [1, 2])])
 
 
-@contract(HTTP_APIS)
+@contract()
 async def queue_is_ordered_by_priority_then_arrival(world: World) -> None:
     holder = await world.other.acquire(world.lock, priority=-1000)
     waiters = [await world.queue(world.locks, priority=priority) for priority in (-1, 0, 5, 1000, 5, 0)]
@@ -505,7 +504,7 @@ async def queue_is_ordered_by_priority_then_arrival(world: World) -> None:
         await world.locks.start(world.lock, priority=priority).expect("error", containing="riority")
 
 
-@contract(HTTP_APIS)
+@contract()
 async def higher_priority_passes_waiters(world: World) -> None:
     """A writer keeps waiting for a reader that has passed it."""
     shared = [(world.lock, "shared")]
@@ -519,7 +518,7 @@ async def higher_priority_passes_waiters(world: World) -> None:
     await writer.held()
 
 
-@contract(HTTP_APIS)
+@contract()
 async def priority_applies_to_all_locks(world: World) -> None:
     free = world.trial.unique("free")
     holder = await world.other.acquire(world.lock)
@@ -532,7 +531,7 @@ async def priority_applies_to_all_locks(world: World) -> None:
     await low.held()
 
 
-@contract([language for language in HTTP_APIS if language not in differences.NO_DEADLOCK_DETECTION])
+@contract([language for language in ALL_APIS if language not in differences.NO_DEADLOCK_DETECTION])
 async def overtaking_can_deadlock(world: World) -> None:
     """The new request holds nothing, but would wait for an actor that it overtakes."""
     second = world.trial.unique("second")
@@ -584,7 +583,7 @@ async def get_and_list(world: World) -> None:
     hold = await world.locks.acquire(world.lock, value="ü:80", metadata="job 7")
     owner = "driver" if world.is_fake and world.language in differences.FAKE_HAS_ONE_OWNER else world.locks.name
     holder = {"owner": owner, "token": str(hold.token), "mode": "exclusive", "slot": None, "value": "ü:80", "metadata": "job 7"}
-    require_equal([{field: listed[field] for field in holder} for listed in (await world.other.get(world.lock))["holders"]], [holder])
+    require_equal((await world.other.get(world.lock))["holders"], [holder | {"slots": []}])
     names = [f"{world.lock}/{number:04}" for number in range(1024)]
     for start in range(0, len(names), 64):
         await world.locks.acquire(names[start : start + 64], ttl_ms=HOUR_MS)

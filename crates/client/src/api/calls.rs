@@ -205,7 +205,7 @@ impl Client {
 
     /// Returns a session and its locks, or why it ended. The read is linearizable.
     pub async fn get_session(&self, id: SessionId) -> Result<v1::GetSessionResponse, Error> {
-        self.inner().get_session(&id.into()).await
+        self.inner().get_session(&id.into(), self.inner().call_deadline()).await
     }
 
     /// Returns one page of the open sessions of the namespace, ordered by id. For the first page, `page_token` is

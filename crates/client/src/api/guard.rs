@@ -218,6 +218,13 @@ impl Guard<Permits> {
         self.core.grants.slots.get(self.name())
     }
 
+    /// Returns the slot of each permit, in ascending order. Empty for more than 256 permits, and for several permits
+    /// from a cluster below format level 10.
+    #[must_use]
+    pub fn slots(&self) -> &[u32] {
+        self.core.grants.slots.all(self.name())
+    }
+
     /// Returns how many permits are held.
     #[must_use]
     pub fn permits(&self) -> u32 {

@@ -7,6 +7,7 @@ pub(crate) mod access;
 pub(crate) mod activity;
 pub(crate) mod builder;
 mod calls;
+pub(crate) mod cancel;
 pub(crate) mod client;
 pub(crate) mod cluster;
 pub(crate) mod convert;

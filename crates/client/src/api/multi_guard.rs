@@ -43,6 +43,12 @@ impl MultiGuard {
         self.core.grants.slots.get(name)
     }
 
+    /// Returns the slots of one of the locks; see [`Guard::slots`](crate::Guard::slots).
+    #[must_use]
+    pub fn slots_of(&self, name: &str) -> &[u32] {
+        self.core.grants.slots.all(name)
+    }
+
     /// Returns the lease or session that the locks are attached to.
     #[must_use]
     pub fn lease(&self) -> &LeaseId {

@@ -73,6 +73,13 @@ macro_rules! common_setters {
             self
         }
 
+        /// Sets the priority, from -1,000 to 1,000. The request goes ahead of all waiters with a lower one, which can
+        /// starve them, but never displaces a holder. The default is 0.
+        pub fn priority(mut self, priority: i32) -> Self {
+            self.builder.spec.priority = priority;
+            self
+        }
+
         /// Sets a lock delay: after a grant expires or is force-released, its lock cannot be acquired for this long.
         /// The default is none.
         pub fn lock_delay(mut self, delay: Duration) -> Self {

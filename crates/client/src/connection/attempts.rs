@@ -12,8 +12,8 @@ use crate::error::Error;
 
 /// Rejection reasons that hold for the whole request, not only for its last attempt. Either the grant or session has
 /// ended, or no attempt could have succeeded, or the cluster stores the rejection under the request id (RULES.md, M22).
-const DEFINITIVE_REJECTION_REASONS: [&str; 5] =
-    ["NOT_HELD", "NO_SESSION", "WRONG_TOKEN", "BODY_MISMATCH", "LIMIT_CONFLICT"];
+const DEFINITIVE_REJECTION_REASONS: [&str; 6] =
+    ["NOT_HELD", "NO_SESSION", "WRONG_TOKEN", "BODY_MISMATCH", "LIMIT_CONFLICT", "WAIT_CANCELLED"];
 
 /// A node's rejection of one attempt. Only [`AttemptTracker::rejection_error`] converts it into an [`Error`].
 #[derive(Debug)]

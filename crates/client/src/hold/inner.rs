@@ -259,9 +259,13 @@ impl ClientInner {
         }
     }
 
-    pub(crate) async fn get_session(&self, session: &LeaseId) -> Result<v1::GetSessionResponse, Error> {
+    pub(crate) async fn get_session(
+        &self,
+        session: &LeaseId,
+        deadline: Moment,
+    ) -> Result<v1::GetSessionResponse, Error> {
         let request = v1::GetSessionRequest { session: session.0.clone(), stale: false };
-        match self.call(Operation::GetSession(request), self.call_deadline()).await?.answer {
+        match self.call(Operation::GetSession(request), deadline).await?.answer {
             Answer::GetSession(response) => Ok(response),
             other => Err(Error::unexpected_response(&other)),
         }

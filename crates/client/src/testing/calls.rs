@@ -150,16 +150,17 @@ impl State {
             })
         };
         let to_reservation = |claim: &Claim| {
-            let v1::Holder { token, owner, mode, permits, limit, slot, .. } = claim.holder.clone();
+            let v1::Holder { token, owner, mode, permits, limit, slot, slots, .. } = claim.holder.clone();
             let left_ms = claim.min_hold_end_ms() - self.now_ms;
-            response!(v1::Reservation { token, owner, mode, permits, limit, slot, left_ms })
+            response!(v1::Reservation { token, owner, mode, permits, limit, slot, slots, left_ms })
         };
         let to_waiter = |((claim, deadline_ms), position): ((&Claim, u64), u32)| {
             let v1::Holder { owner, mode, lease, actor, metadata, permits, limit, .. } = claim.holder.clone();
             let (waited_ms, left_ms) = (self.now_ms - claim.since_ms, deadline_ms - self.now_ms);
-            let converts = claim.replaces;
+            let (converts, priority) = (claim.replaces, claim.priority);
             response!(v1::Waiter {
                 position,
+                priority,
                 owner,
                 mode,
                 waited_ms,

@@ -34,22 +34,28 @@ impl State {
             return;
         }
         if self.grants.iter().any(|grant| grant.request_id == id) {
-            return respond(&responder, self.granted(id));
+            return respond(&responder, acquire.priority, self.granted(id));
         }
         let request = match self.claims(acquire) {
             Ok(claims) => Request { claims, deadline_ms, ttl_ms: acquire.ttl_ms, responder },
             Err(error) => return responder.send(Answer::Error(*error)),
         };
-        let position = if acquire.replaces == 0 { self.queue.len() } else { 0 };
+        let stays_ahead =
+            |queued: &&Request| queued.first().replaces != 0 || queued.first().priority >= acquire.priority;
+        let position = if acquire.replaces == 0 { self.queue.iter().take_while(stays_ahead).count() } else { 0 };
         let Some(blocked) = request.claims.iter().find(|claim| self.is_blocked(claim, position)) else {
             return self.grant(request);
         };
         if acquire.wait_ms.is_none() {
-            return respond(&request.responder, self.held(blocked));
+            return respond(&request.responder, request.first().priority, self.held(blocked));
         }
         if let Some(cycle) = self.find_deadlock(&request, position) {
             let cycle = cycle.into_iter().map(deadlock_step).collect();
-            return respond(&request.responder, AcquireResult::Deadlock(v1::Deadlock { cycle, more: 0 }));
+            return respond(
+                &request.responder,
+                request.first().priority,
+                AcquireResult::Deadlock(v1::Deadlock { cycle, more: 0 }),
+            );
         }
         for claim in &request.claims {
             self.publish(EventType::Queued, claim.to_event());
@@ -85,7 +91,7 @@ impl State {
             for claim in &request.claims {
                 self.publish(EventType::WaitEnded, response!(WatchEvent { reason: reason.into(), ..claim.to_event() }));
             }
-            respond(&request.responder, AcquireResult::WaitEnded(v1::WaitEnded::default()));
+            respond(&request.responder, request.first().priority, AcquireResult::WaitEnded(v1::WaitEnded::default()));
         }
         !ended.is_empty()
     }
@@ -95,8 +101,8 @@ impl State {
         let to_claim = |lock: &v1::LockRequest| {
             let v1::LockRequest { name, mode, permits, limit } = lock.clone();
             let holder = response!(v1::Holder { token: 0, mode, permits, limit, ..holder.clone() });
-            let (request_id, replaces) = (acquire.request_id, acquire.replaces);
-            let claim = Claim { name, holder, request_id, replaces, lock_delay_ms, since_ms: self.now_ms };
+            let (request_id, replaces, priority) = (acquire.request_id, acquire.replaces, acquire.priority);
+            let claim = Claim { name, holder, request_id, replaces, priority, lock_delay_ms, since_ms: self.now_ms };
             let has_other_limit = |other: &Claim| other.holder.limit != 0 && other.holder.limit != limit;
             if limit != 0 && self.claims_ahead(&claim, self.queue.len()).any(has_other_limit) {
                 let problem = "the semaphore is in use with a different limit";
@@ -148,9 +154,9 @@ impl State {
             request.claims.iter_mut().for_each(|claim| claim.holder.lease.clone_from(&lease));
             self.open_lease(lease, request.ttl_ms, None);
         }
-        let id = request.first().request_id;
+        let (id, priority) = (request.first().request_id, request.first().priority);
         request.claims.into_iter().for_each(|claim| self.add_grant(claim));
-        respond(&request.responder, self.granted(id));
+        respond(&request.responder, priority, self.granted(id));
     }
 
     fn granted(&self, id: Option<v1::RequestId>) -> AcquireResult {
@@ -174,11 +180,14 @@ impl State {
             return Some(vec![first, other]);
         }
         let mut is_visited = vec![false; self.queue.len()];
+        let (new_claims, new_position) = (&request.claims, position);
         let mut pending = vec![(request, position, Vec::new())];
         while let Some((request, position, path)) = pending.pop() {
+            let is_overtaken = !path.is_empty() && position >= new_position && !first.holder.actor.is_empty();
             for claim in &request.claims {
                 let path = [&path[..], &[claim]].concat();
-                if self.waits_for_actor(claim, position, first) {
+                let blocks = |new: &Claim| new.name == claim.name && !claim.mode().is_compatible_with([new.mode()]);
+                if self.waits_for_actor(claim, position, first) || (is_overtaken && new_claims.iter().any(blocks)) {
                     return Some(path);
                 }
                 for (index, next) in self.queue.iter().enumerate() {
@@ -203,8 +212,8 @@ impl State {
     }
 }
 
-fn respond(responder: &Responder, result: AcquireResult) {
-    responder.send(Answer::Acquire(v1::AcquireResponse { result: Some(result) }));
+fn respond(responder: &Responder, priority: i32, result: AcquireResult) {
+    responder.send(Answer::Acquire(v1::AcquireResponse { result: Some(result), priority }));
 }
 
 fn deadlock_step(claim: &Claim) -> v1::DeadlockStep {

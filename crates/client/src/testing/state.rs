@@ -13,6 +13,9 @@ use crate::mode::LockMode;
 
 pub(super) const NAMESPACE: &str = "default";
 
+/// A grant of more permits has no slots.
+const SLOTS_MAX: u32 = 256;
+
 #[derive(Debug)]
 pub(super) struct State {
     started_at: Moment,
@@ -40,6 +43,7 @@ pub(super) struct Claim {
     pub(super) request_id: Option<v1::RequestId>,
     /// The token that a conversion replaces, or 0.
     pub(super) replaces: u64,
+    pub(super) priority: i32,
     pub(super) lock_delay_ms: u64,
     /// When the claim was queued or granted.
     pub(super) since_ms: u64,
@@ -59,8 +63,8 @@ impl Claim {
     }
 
     pub(super) fn to_grant(&self) -> v1::Grant {
-        let v1::Holder { mode, token, permits, limit, slot, .. } = self.holder;
-        v1::Grant { name: self.name.clone(), mode, token, permits, limit, slot }
+        let v1::Holder { mode, token, permits, limit, slot, ref slots, .. } = self.holder;
+        v1::Grant { name: self.name.clone(), mode, token, permits, limit, slot, slots: slots.clone() }
     }
 
     pub(super) fn to_event(&self) -> WatchEvent {
@@ -120,9 +124,10 @@ impl State {
     pub(super) fn add_grant(&mut self, mut grant: Claim) {
         self.last_token += 1;
         (grant.holder.token, grant.since_ms) = (self.last_token, self.now_ms);
-        if grant.holder.permits == 1 {
-            let is_free = |slot: &u32| self.occupants(&grant.name).all(|other| other.holder.slot != Some(*slot));
-            grant.holder.slot = (0..grant.holder.limit).find(is_free);
+        if grant.holder.permits <= SLOTS_MAX {
+            let is_free = |slot: &u32| self.occupants(&grant.name).all(|other| !other.holder.slots.contains(slot));
+            grant.holder.slots = (0..grant.holder.limit).filter(is_free).take(grant.holder.permits as usize).collect();
+            grant.holder.slot = grant.holder.slots.first().copied().filter(|_| grant.holder.permits == 1);
         }
         if grant.replaces != 0 {
             self.grants.retain(|old| old.holder.token != grant.replaces);

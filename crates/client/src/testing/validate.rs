@@ -51,6 +51,9 @@ fn validate_acquire(acquire: &v1::AcquireRequest) -> Validated {
     at_most("actor", acquire.actor.len(), ACTOR_BYTES_MAX, "bytes")?;
     at_most("metadata", acquire.metadata.len(), METADATA_BYTES_MAX, "bytes")?;
     at_most("value", acquire.value.len(), VALUE_BYTES_MAX, "bytes")?;
+    if acquire.priority.unsigned_abs() > 1_000 {
+        return Err(invalid("priority", "must be between -1000 and 1000"));
+    }
     at_most("min_hold_ms", acquire.min_hold_ms, TTL_MS_MAX, "ms")?;
     at_most("lock_delay_ms", acquire.lock_delay_ms, LOCK_DELAY_MS_MAX, "ms")
 }

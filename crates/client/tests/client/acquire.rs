@@ -33,6 +33,18 @@ async fn try_lock_request_carries_owner_metadata_and_ttl() {
 }
 
 #[tokio::test]
+async fn node_that_ignores_a_priority_is_noticed_before_the_wait_and_its_grant_is_undone() {
+    let (mut cluster, client) = FakeCluster::start_with_client(1).await;
+    let acquiring = tokio::spawn(client.lock("a").own_lease().priority(5).acquire_raw(Wait::Forever));
+    let (request, call) = cluster.next_acquire().await;
+    assert_eq!((request.priority, request.wait_ms), (5, None));
+    call.reply_granted(7, 5_000, false).await;
+    let error = acquiring.await.unwrap().unwrap_err();
+    assert!(matches!(&error, Error::Refused { reason, .. } if reason == "LEVEL_TOO_LOW"), "{error:?}");
+    assert_eq!(cluster.next_cancel().await.0.request_id, request.request_id);
+}
+
+#[tokio::test]
 async fn broken_stream_resends_same_request_id_to_another_node() {
     let (mut cluster, client) = FakeCluster::start_with_client(2).await;
     let acquiring = tokio::spawn(client.lock("a").own_lease().acquire_raw(Wait::Try));

@@ -24,6 +24,23 @@ async fn busy_lock_is_granted_once_it_is_freed() {
     assert!(guard.is_held() && client.get("x").await.unwrap().is_held());
 }
 
+#[tokio::test(start_paused = true)]
+async fn waiter_with_a_priority_goes_first_and_gets_its_slots() {
+    let fake = Fake::new();
+    let client = fake.client("a");
+    let wait = |priority| client.lock("x").own_lease().permits(2, 3).priority(priority).acquire();
+    let holder = wait(0).await.unwrap();
+    let (ordinary, urgent) = (tokio::spawn(wait(0)), tokio::spawn(wait(1)));
+    while client.get("x").await.unwrap().waiter_count < 2 {
+        tokio::task::yield_now().await;
+    }
+    let waiters = client.get("x").await.unwrap().waiters;
+    assert_eq!((waiters[0].priority, waiters[1].priority), (1, 0));
+    drop(holder);
+    let urgent = urgent.await.unwrap().unwrap();
+    assert_eq!((urgent.slots(), urgent.slot(), ordinary.is_finished()), (&[0, 1][..], None, false));
+}
+
 #[tokio::test]
 async fn lose_reaches_every_guard_of_the_lock_immediately() {
     let fake = Fake::new();

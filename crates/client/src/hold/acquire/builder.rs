@@ -1,8 +1,10 @@
 //! The builder behind every acquire that returns a guard: the locks to acquire, and the lease to attach them to. If the
-//! default session ends, the wait continues under a new one.
+//! default session ends, the wait continues under a new one, unless someone has closed the session (RULES.md, M151).
 
 use std::sync::Arc;
 use std::time::Duration;
+
+use leasehold_proto::v1::LossReason;
 
 use crate::clock::Moment;
 use crate::connection::call::ceil_millis;
@@ -151,9 +153,12 @@ impl AcquireBuilder {
             LeaseSource::DefaultSession => loop {
                 let core = self.default_session(wait_deadline).await?;
                 match acquire_in_session(&core, &spec, wait, wait_deadline).await {
-                    // Rejoin the end of the queue under a new session, unless this process closed the session
-                    // deliberately.
+                    // Rejoin the end of the queue under a new session, unless the session was closed deliberately.
                     Err(Error::SessionLost { loss }) if loss != Loss::Closed => {
+                        if wait != Wait::Try && was_closed_by_another(&core, &loss, wait_deadline).await {
+                            let loss = Loss::SessionEnded { reason: Some(LossReason::LeaseClosed) };
+                            return Err(Error::SessionLost { loss });
+                        }
                         tracing::debug!(session = %core.id, %loss, "retrying an acquire under a new session");
                         if wait_deadline.is_some_and(|end| self.inner().clock.now() >= end) {
                             return Ok(GuardOutcome::TimedOut);
@@ -176,6 +181,18 @@ impl AcquireBuilder {
             wait_deadline.map_or(end, |wait_deadline| wait_deadline.max(inner.clock.now().after(TRY_LOCK)).min(end));
         self.client.default_session.get_or_open(&self.client, inner.time_until(end)).await
     }
+}
+
+/// A process that was paused for longer than the TTL finds its session expired before the cluster's event arrives, so
+/// it has to ask why the session ended. This client closes a lost session only when `core` is dropped.
+async fn was_closed_by_another(core: &SessionCore, loss: &Loss, wait_deadline: Option<Moment>) -> bool {
+    if let Loss::SessionEnded { reason: Some(reason) } = loss {
+        return *reason == LossReason::LeaseClosed;
+    }
+    let deadline = core.inner.call_deadline();
+    let deadline = wait_deadline.map_or(deadline, |end| end.min(deadline));
+    let response = core.inner.get_session(&core.id.into(), deadline).await;
+    response.is_ok_and(|response| response.reason() == LossReason::LeaseClosed)
 }
 
 fn to_guard_outcome(outcome: AcquireOutcome, wrap: impl FnOnce(Acquired) -> GuardCore) -> Result<GuardOutcome, Error> {

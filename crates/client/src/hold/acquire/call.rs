@@ -74,7 +74,7 @@ impl<'a> AcquireCall<'a> {
             inner,
             spec,
             wait,
-            phase: Phase::first(spec.lease, wait),
+            phase: Phase::first(spec, wait),
             deadlines: Deadlines::new(wait_deadline, inner.options.call_timeout, inner.clock.now()),
             has_sent_attempt: false,
             has_logged_rate_limit: false,
@@ -210,7 +210,11 @@ impl<'a> AcquireCall<'a> {
 
     fn handle_response(&mut self, answer: Answer, stream: &Stream, sent_at: Moment) -> Result<NextStep, Error> {
         let result = match answer {
-            Answer::Acquire(v1::AcquireResponse { result: Some(result) }) => result,
+            Answer::Acquire(response) if response.priority != self.spec.priority => {
+                self.retry_state.attempts.record_unknown_outcome("the request may be granted, and must be cancelled");
+                return Err(priority_ignored_error());
+            }
+            Answer::Acquire(v1::AcquireResponse { result: Some(result), .. }) => result,
             Answer::Error(error) => return self.handle_error(error, stream, sent_at),
             other => return Err(Error::unexpected_response(&other)),
         };
@@ -325,6 +329,11 @@ impl<'a> AcquireCall<'a> {
         let (min_hold, slots) = (Duration::from_millis(granted.min_hold_ms), Slots::from_wire(&granted.grants));
         Ok(AcquireOutcome::Acquired(Acquired { force_release_count: granted.forced, min_hold, slots, ..acquired }))
     }
+}
+
+fn priority_ignored_error() -> Error {
+    let message = "this node does not support priorities: upgrade all nodes, and run `leasehold cluster raise-level`";
+    Error::Refused { reason: "LEVEL_TOO_LOW".to_owned(), message: message.to_owned(), over_limit: false }
 }
 
 /// Returns the error for an acquire that was granted but could not be renewed. The grant is cancelled in the

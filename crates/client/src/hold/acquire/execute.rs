@@ -90,7 +90,7 @@ pub(crate) async fn execute_acquire(
                     return Ok(AcquireOutcome::TimedOut);
                 }
             }
-            AcquireOutcome::Busy(_) if call.phase == Phase::Trying => call.phase = Phase::Waiting,
+            AcquireOutcome::Busy(_) if call.phase == Phase::Trying => call.phase = Phase::after_try(spec),
             // The holder is a guard that this client has dropped, and this request reached the cluster before the
             // guard's release did.
             AcquireOutcome::Busy(_) if !retried && !releasing.is_empty() => {

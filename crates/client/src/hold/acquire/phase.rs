@@ -5,10 +5,13 @@
 //! acquires a free lock in one round trip, and lets the cluster reject the TTL before the wait.
 //!
 //! A grant under a session, or a conversion, uses a lease that other locks may depend on, and that is never shortened.
+//!
+//! A wait with a priority also starts with a try-lock. A node of 0.7.0 ignores the priority, and only a response shows
+//! that.
 
 use std::time::Duration;
 
-use crate::hold::acquire::request::{LeaseSpec, Wait};
+use crate::hold::acquire::request::{AcquireSpec, LeaseSpec, Wait};
 
 /// Every cluster accepts this TTL.
 const QUEUED_TTL_MS_MAX: u64 = 30_000;
@@ -25,11 +28,16 @@ pub(super) enum Phase {
 }
 
 impl Phase {
-    pub(super) fn first(lease: LeaseSpec, wait: Wait) -> Self {
+    pub(super) fn first(spec: &AcquireSpec, wait: Wait) -> Self {
         // The node rejects a wait of zero.
         let may_queue = !matches!(wait, Wait::Try | Wait::For(Duration::ZERO));
-        match lease {
-            LeaseSpec::OwnLease { ttl_ms } if may_queue && ttl_ms > QUEUED_TTL_MS_MAX => Self::Trying,
+        let needs_try = spec.priority != 0 || Self::after_try(spec) == Self::Waiting;
+        if may_queue && needs_try { Self::Trying } else { Self::Unchanged }
+    }
+
+    pub(super) fn after_try(spec: &AcquireSpec) -> Self {
+        match spec.lease {
+            LeaseSpec::OwnLease { ttl_ms } if ttl_ms > QUEUED_TTL_MS_MAX => Self::Waiting,
             _ => Self::Unchanged,
         }
     }

@@ -29,6 +29,7 @@ pub(crate) struct AcquireSpec {
     pub(crate) actor: String,
     pub(crate) lock_delay_ms: u64,
     pub(crate) min_hold_ms: u64,
+    pub(crate) priority: i32,
     /// Only for a lock with its own lease. It is not sent.
     pub(crate) max_hold: Option<Duration>,
     pub(crate) value: Vec<u8>,
@@ -60,6 +61,7 @@ impl AcquireSpec {
             actor: String::new(),
             lock_delay_ms: 0,
             min_hold_ms: 0,
+            priority: 0,
             max_hold: None,
             value: Vec::new(),
             parent_lease: None,
@@ -166,6 +168,7 @@ impl AcquireHandle {
             lock_delay_ms: spec.lock_delay_ms,
             value: spec.value.clone(),
             min_hold_ms: spec.min_hold_ms,
+            priority: spec.priority,
         })
     }
 

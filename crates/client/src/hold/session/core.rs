@@ -77,7 +77,7 @@ impl SessionCore {
     /// Starts renewing a session that another client opened.
     pub(crate) async fn attach(inner: &Arc<ClientInner>, id: SessionId) -> Result<Arc<Self>, Error> {
         let lease = LeaseId::from(id);
-        let response = inner.get_session(&lease).await?;
+        let response = inner.get_session(&lease, inner.call_deadline()).await?;
         let not_open = |reason| Error::SessionLost { loss: Loss::SessionEnded { reason: reason_if_known(reason) } };
         let Some(info) = response.session.as_ref() else { return Err(not_open(response.reason())) };
         if info.namespace != inner.options.namespace {

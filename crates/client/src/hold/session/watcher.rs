@@ -73,7 +73,7 @@ async fn reconcile_grants(inner: &ClientInner, tracker: &GrantTracker) {
         return;
     }
     let session = &tracker.lease.id;
-    let response = ClientInner::retry_until_ok(|| inner.get_session(session)).await;
+    let response = ClientInner::retry_until_ok(|| inner.get_session(session, inner.call_deadline())).await;
     let Some(info) = response.session else { return tracker.lease.mark_ended(response.reason()) };
     let held: BTreeSet<u64> = info.grants.iter().map(|grant| grant.token).collect();
     for (token, grants) in live {

@@ -346,6 +346,7 @@ impl ReceivedCall {
             mode: if lock.mode == 0 { v1::Mode::Exclusive.into() } else { lock.mode },
             token,
             slot: None,
+            slots: Vec::new(),
             permits: lock.permits,
             limit: lock.limit,
         };
@@ -364,7 +365,8 @@ impl ReceivedCall {
     }
 
     pub(crate) async fn reply_acquire_result(self, result: v1::acquire_response::Result) {
-        self.reply(Answer::Acquire(v1::AcquireResponse { result: Some(result) })).await;
+        // Like a node of 0.7.0, this one does not echo a priority.
+        self.reply(Answer::Acquire(v1::AcquireResponse { result: Some(result), priority: 0 })).await;
     }
 
     /// Replies that all leases in the renewal are alive.

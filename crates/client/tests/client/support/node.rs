@@ -64,6 +64,7 @@ impl_lock_service! {
     open_session(v1::OpenSessionRequest) -> v1::OpenSessionResponse,
     set_value(v1::SetValueRequest) -> v1::SetValueResponse,
     force_release(v1::ForceReleaseRequest) -> v1::ForceReleaseResponse,
+    cancel_waiters(v1::CancelWaitersRequest) -> v1::CancelWaitersResponse,
     get(v1::GetRequest) -> v1::GetResponse,
     history(v1::HistoryRequest) -> v1::HistoryResponse,
     list(v1::ListRequest) -> v1::ListResponse,

@@ -281,12 +281,13 @@ impl Handle {
         match Box::pin(request.acquire(&client)).await? {
             TryAcquire::Busy(held) => println!("{} busy {}", self.name, describe_busy(&held)),
             TryAcquire::Acquired(guard) => {
-                let (token, slot) = match &guard {
-                    AnyGuard::Plain(guard) => (guard.grants()[0].token, guard.slot_of(&guard.grants()[0].name)),
-                    AnyGuard::Reentrant(guard) => (guard.token(), None),
+                let (token, slots) = match &guard {
+                    AnyGuard::Plain(guard) => (guard.grants()[0].token, guard.slots_of(&guard.grants()[0].name)),
+                    AnyGuard::Reentrant(guard) => (guard.token(), &[][..]),
                 };
+                let slots: Vec<_> = slots.iter().map(u32::to_string).collect();
                 self.guard.replace(Some(guard));
-                println!("{} held {token} {}", self.name, slot.map(|slot| slot.to_string()).unwrap_or_default());
+                println!("{} held {token} {}", self.name, slots.join(" "));
                 self.report_loss(is_work);
             }
         }
@@ -375,6 +376,7 @@ impl Request {
         let duration = |name| Duration::from_millis(text(name).parse().unwrap_or_default());
         let builder = client.locks(locks).value(text("value")).metadata(text("metadata"));
         let builder = builder.min_hold(duration("min_hold")).lock_delay(duration("lock_delay"));
+        let builder = builder.priority(text("priority").parse().unwrap_or_default());
         let outcome = match options.get("actor") {
             Some(actor) => acquire!(builder.actor(client.actor(actor)), wait),
             None if ttl.is_zero() => acquire!(builder, wait),
@@ -442,11 +444,15 @@ fn describe_lock(lock: &LockInfo) -> Value {
             "token": holder.token.to_string(),
             "mode": holder.mode().as_str_name().trim_start_matches("MODE_").to_lowercase(),
             "slot": holder.slot,
+            "slots": holder.slots,
             "value": String::from_utf8_lossy(&holder.value),
             "metadata": holder.metadata,
         })
     });
-    let reservations = lock.reservations.iter().map(|one| json!({"token": one.token.to_string(), "slot": one.slot}));
+    let reservations = lock
+        .reservations
+        .iter()
+        .map(|one| json!({"token": one.token.to_string(), "slot": one.slot, "slots": one.slots}));
     let (holders, reservations): (Value, Value) = (holders.collect(), reservations.collect());
     json!({"holders": holders, "reservations": reservations, "waiters": lock.waiter_count, "is_free": lock.is_free()})
 }
