@@ -27,7 +27,7 @@ pub struct AcquireArgs {
 pub(super) async fn run(args: AcquireArgs) -> Result<Exit, Failure> {
     let AcquireArgs { names, request: request_args, client, output } = args;
     let client = connectivity::connect(&client).await?;
-    let mut request = client.raw(request_args.lock_specs(&names));
+    let mut request = client.raw(request_args.lock_specs(&names)).priority(request_args.queue.priority);
     request = match request_args.session {
         Some(session) => request.session(session),
         None => request.ttl(request_args.ttl()),

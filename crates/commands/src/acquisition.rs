@@ -3,11 +3,11 @@
 use leasehold_client::{Acquired, Acquisition, Deadlock, GrantInfo};
 use leasehold_command_io::exit::{Exit, Failure, format_deadlock};
 use leasehold_command_io::output::{self, Format, print_notice};
-use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson};
+use leasehold_json::{DeadlockStepJson, GrantJson, HolderJson, SlotsJson};
 use serde::Serialize;
 
 use super::busy_lock::BusyLock;
-use super::lock_format::{grant_json, lock_mode_text, min_hold_cell, slot_cell};
+use super::lock_format::{grant_json, lock_mode_text, min_hold_cell, slot_list};
 use super::wait_reporter::WaitReporter;
 use super::{print_result, to_millis};
 
@@ -19,9 +19,9 @@ struct AcquisitionJson<'a> {
     token: Option<String>,
     lease: Option<&'a str>,
     ttl_ms: Option<u64>,
-    /// The slot, if exactly one lock was requested and its grant has one.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    slot: Option<u32>,
+    /// The slots, if exactly one lock was requested.
+    #[serde(flatten)]
+    slots: SlotsJson<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     min_hold_ms: Option<u64>,
     grants: Vec<GrantJson<'a>>,
@@ -88,14 +88,14 @@ fn print_acquired(acquired: &Acquired, format: Format) -> Result<(), Failure> {
         token: (grants.len() == 1).then(|| token.to_string()),
         lease: Some(lease.as_str()),
         ttl_ms: Some(to_millis(*ttl)),
-        slot: acquired.slot_of(name).filter(|_| grants.len() == 1),
+        slots: SlotsJson::new(if grants.len() == 1 { acquired.slots_of(name) } else { &[] }),
         min_hold_ms: (min_hold_ms > 0).then_some(min_hold_ms),
-        grants: grants.iter().map(|grant| grant_json(grant).with_slot(acquired.slot_of(&grant.name))).collect(),
+        grants: grants.iter().map(|grant| grant_json(grant).with_slots(acquired.slots_of(&grant.name))).collect(),
         ..AcquisitionJson::default()
     };
     let row = |grant: &GrantInfo| {
         let (mode, ttl) = (lock_mode_text(grant.mode), output::format_duration(*ttl));
-        let (slot, min_hold) = (slot_cell(acquired.slot_of(&grant.name)), min_hold_cell(min_hold_ms));
+        let (slot, min_hold) = (slot_list(acquired.slots_of(&grant.name)), min_hold_cell(min_hold_ms));
         [grant.name.clone(), mode, grant.token.to_string(), lease.to_string(), ttl, slot, min_hold]
     };
     let header = ["LOCK", "MODE", "TOKEN", "LEASE", "TTL", "SLOT", "MIN HOLD"];
@@ -107,7 +107,7 @@ fn print_busy(reason: &'static str, busy: &BusyLock, is_quiet: bool, format: For
         print_notice(&format!("leasehold: {busy}"));
     }
     if format == Format::Json {
-        let BusyLock { held, reservation } = busy;
+        let BusyLock { held, reservation, .. } = busy;
         output::print_json(&AcquisitionJson {
             reason: Some(reason),
             name: Some(&held.name),

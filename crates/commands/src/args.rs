@@ -76,6 +76,8 @@ pub(crate) struct LockRequestArgs {
     #[arg(long, value_parser = parse_duration, value_name = "DUR")]
     pub(crate) min_hold: Option<Duration>,
     #[command(flatten)]
+    pub(crate) queue: PriorityArgs,
+    #[command(flatten)]
     pub(crate) holder: HolderArgs,
 }
 
@@ -107,6 +109,13 @@ impl LockRequestArgs {
 
 pub(crate) fn parse_session_id(text: &str) -> Result<SessionId, leasehold_client::Error> {
     settings::trim_whitespace(text).parse()
+}
+
+#[derive(Debug, Clone, clap::Args)]
+pub(crate) struct PriorityArgs {
+    /// Go ahead of the waiters with a lower priority, from -1000 to 1000; never displaces a holder
+    #[arg(long, value_name = "N", default_value_t = 0, allow_negative_numbers = true)]
+    pub(crate) priority: i32,
 }
 
 #[cfg(test)]

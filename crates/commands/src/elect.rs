@@ -9,12 +9,14 @@ use leasehold_command_io::args::parse_nonzero_duration;
 use leasehold_command_io::exit::{Exit, Failure};
 
 use super::lock::{LockJob, run_locked};
-use crate::args::{HolderArgs, SignalArgs, WaitArgs};
+use crate::args::{HolderArgs, PriorityArgs, SignalArgs, WaitArgs};
 
 #[derive(Debug, clap::Args)]
 pub struct ElectArgs {
     /// Election name (the name of its lock)
     name: String,
+    #[command(flatten)]
+    queue: PriorityArgs,
     #[command(flatten)]
     wait: WaitArgs,
     /// Lease TTL: leadership expires unless renewed within this time (default: 30s)
@@ -32,7 +34,7 @@ pub struct ElectArgs {
 }
 
 pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
-    let ElectArgs { name, wait, ttl, holder, signals, client, command } = args;
+    let ElectArgs { name, queue, wait, ttl, holder, signals, client, command } = args;
     // An election is an exclusive lock of the same name, held under a session. Its holder is the leader.
     let job = LockJob {
         description: format!("the leadership of {name}"),
@@ -46,6 +48,7 @@ pub(super) async fn run(args: ElectArgs) -> Result<Exit, Failure> {
         actor: None,
         lock_delay: None,
         min_hold: None,
+        priority: queue.priority,
         max_hold: None,
         signals,
         holder,

@@ -6,9 +6,9 @@ use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, format_duration_ms, format_value, print_notice, sanitize};
-use leasehold_json::LockJson;
+use leasehold_json::{LockJson, slots_of};
 
-use super::lock_format::{loss_text, min_hold_cell, mode_text, slot_cell};
+use super::lock_format::{capacity, loss_text, min_hold_cell, mode_text, semaphore_text, slot_list};
 use super::not_found::not_held_text;
 use super::{last_renewal, print_result};
 
@@ -45,6 +45,11 @@ fn print_table(name: &str, lock: &LockInfo) {
         let left = format_duration_ms(lock.delay_left_ms);
         print_notice(&format!("leasehold: {name} cannot be acquired for another {left} (lock delay)"));
     }
+    let capacity = capacity(lock);
+    if let Some((semaphore, capacity)) = lock.semaphore.as_ref().zip(capacity) {
+        let (stored, used) = (semaphore_text(semaphore), semaphore.used_permits);
+        print_notice(&format!("leasehold: {name}: {stored}; {used} of {capacity} permits in use"));
+    }
     if let Some(loss) = &lock.loss {
         print_notice(&format!("leasehold: {name}: {}", loss_text(loss)));
     }
@@ -52,7 +57,7 @@ fn print_table(name: &str, lock: &LockInfo) {
     output::print_compact_table(7, HEADER, rows.chain(lock.waiters.iter().map(waiter_row)));
 }
 
-const HEADER: [&str; 13] = [
+const HEADER: [&str; 14] = [
     "ROLE",
     "OWNER",
     "MODE",
@@ -66,6 +71,7 @@ const HEADER: [&str; 13] = [
     "PRINCIPAL",
     "SLOT",
     "MIN HOLD",
+    "PRIORITY",
 ];
 
 type Row = [String; HEADER.len()];
@@ -74,24 +80,27 @@ fn holder_row(holder: &Holder) -> Row {
     let Holder { owner, token, lease, held_ms, left_ms, metadata, actor, value, principal, .. } = holder;
     let mode = mode_text(holder.mode(), holder.permits, holder.limit);
     let (token, held, left) = (token.to_string(), format_duration_ms(*held_ms), format_duration_ms(*left_ms));
-    let (value, slot, min_hold) = (format_value(value), slot_cell(holder.slot), min_hold_cell(holder.min_hold_ms));
-    ["holder", owner, &mode, &token, lease, &held, &left, metadata, &value, actor, principal, &slot, &min_hold]
+    let (value, slot, min_hold) =
+        (format_value(value), slot_list(slots_of(&holder.slot, &holder.slots)), min_hold_cell(holder.min_hold_ms));
+    ["holder", owner, &mode, &token, lease, &held, &left, metadata, &value, actor, principal, &slot, &min_hold, ""]
         .map(str::to_owned)
 }
 
 fn reservation_row(reservation: &Reservation) -> Row {
-    let Reservation { owner, token, left_ms, slot, .. } = reservation;
+    let Reservation { owner, token, left_ms, slot, slots, .. } = reservation;
     let mode = mode_text(reservation.mode(), reservation.permits, reservation.limit);
-    let (token, left, slot) = (token.to_string(), format_duration_ms(*left_ms), slot_cell(*slot));
-    ["reservation", owner, &mode, &token, "-", "-", &left, "", "", "", "", &slot, ""].map(str::to_owned)
+    let (token, left, slot) = (token.to_string(), format_duration_ms(*left_ms), slot_list(slots_of(slot, slots)));
+    ["reservation", owner, &mode, &token, "-", "-", &left, "", "", "", "", &slot, "", ""].map(str::to_owned)
 }
 
 fn waiter_row(waiter: &Waiter) -> Row {
     let Waiter { position, owner, waited_ms, left_ms, lease, actor, metadata, converts, .. } = waiter;
-    let role = format!("waiter {position}");
+    let role = format!("waiter {position}{}", if waiter.oversized { " (oversized)" } else { "" });
+    let priority = if waiter.priority == 0 { String::new() } else { waiter.priority.to_string() };
     let mode = mode_text(waiter.mode(), waiter.permits, waiter.limit);
     // A pending upgrade is shown with the token of its shared grant.
     let token = if *converts == 0 { String::new() } else { converts.to_string() };
     let (waited, left) = (format_duration_ms(*waited_ms), format_duration_ms(*left_ms));
-    [role.as_str(), owner, &mode, &token, lease, &waited, &left, metadata, "", actor, "", "", ""].map(str::to_owned)
+    [role.as_str(), owner, &mode, &token, lease, &waited, &left, metadata, "", actor, "", "", "", &priority]
+        .map(str::to_owned)
 }

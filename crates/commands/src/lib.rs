@@ -26,6 +26,7 @@ mod args;
 mod backup;
 pub mod bundle;
 mod busy_lock;
+mod cancel;
 mod check;
 mod cluster;
 mod convert;
@@ -50,6 +51,7 @@ mod release;
 mod remove;
 mod renew;
 mod secret;
+mod semaphore;
 mod session;
 mod set_value;
 mod shorten_grace_period;
@@ -122,6 +124,8 @@ async fn dispatch(subcommand: ClientCommand, backups: BackupReader) -> Result<Ex
         ClientCommand::Track(args) => Box::pin(track::track(args)).await,
         ClientCommand::Untrack(args) => Box::pin(track::untrack(args)).await,
         ClientCommand::Tracked(args) => Box::pin(tracked::run(args)).await,
+        ClientCommand::Cancel(args) => Box::pin(cancel::run(args)).await,
+        ClientCommand::Semaphore(subcommand) => Box::pin(semaphore::run(subcommand)).await,
         ClientCommand::RateLimit(subcommand) => Box::pin(rate_limit::run(subcommand)).await,
         ClientCommand::Check(args) => check::run(args).await,
         ClientCommand::SetValue(args) => set_value::run(args).await,

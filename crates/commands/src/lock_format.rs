@@ -1,6 +1,6 @@
 //! Formats locks as JSON and as text, consistently across all subcommands.
 
-use leasehold_client::{GrantInfo, LockMode, Loss, LossInfo, LossReason, Mode};
+use leasehold_client::{GrantInfo, LockInfo, LockMode, Loss, LossInfo, LossReason, Mode, SemaphoreInfo};
 use leasehold_command_io::output::{format_duration_ms, sanitize};
 use leasehold_json::{GrantJson, ModeJson, mode_name};
 
@@ -51,9 +51,26 @@ pub(super) fn loss_reason_text(loss: &Loss) -> String {
     sanitize(&loss.to_string())
 }
 
-/// Formats a slot as a table cell, which is empty for a grant without one.
-pub(super) fn slot_cell(slot: Option<u32>) -> String {
-    slot.map(|slot| slot.to_string()).unwrap_or_default()
+/// Formats slots as in `2,5`.
+pub(super) fn slot_list(slots: &[u32]) -> String {
+    slots.iter().map(u32::to_string).collect::<Vec<_>>().join(",")
+}
+
+/// Describes a stored limit, as in `stored limit 4, excluded slots 2, draining slots 2`.
+pub(super) fn semaphore_text(SemaphoreInfo { limit, excluded, draining_slots, .. }: &SemaphoreInfo) -> String {
+    let list =
+        |label, slots: &[u32]| if slots.is_empty() { String::new() } else { format!(", {label} {}", slot_list(slots)) };
+    let paused = if *limit == 0 { " (paused)" } else { "" };
+    format!(
+        "stored limit {limit}{paused}{}{}",
+        list("excluded slots", excluded),
+        list("draining slots", draining_slots)
+    )
+}
+
+/// Returns the number of permits that the lock has, if its limit is stored.
+pub(super) fn capacity(lock: &LockInfo) -> Option<u32> {
+    lock.semaphore.as_ref().map(|stored| stored.limit.saturating_sub(stored.excluded.len() as u32))
 }
 
 /// Formats a minimum hold as a table cell, which is empty for a grant without one.

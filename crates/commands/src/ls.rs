@@ -9,9 +9,9 @@ use leasehold_command_connection::connectivity;
 use leasehold_command_io::args::{OutputArgs, parse_duration};
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{self, Format, StreamingTable, format_age_ms, format_duration_ms, print_notice};
-use leasehold_json::LockJson;
+use leasehold_json::{LockJson, slots_of};
 
-use super::lock_format::mode_text;
+use super::lock_format::{capacity, mode_text, semaphore_text};
 use super::not_found::prefix_hint;
 
 #[derive(Debug, clap::Args)]
@@ -174,7 +174,7 @@ const HEADER: [&str; 11] =
 type Row = [String; HEADER.len()];
 
 fn full_row(lock: &LockInfo) -> Row {
-    // The first waiter is not always the oldest, because an upgrade goes to the front of the queue.
+    // The first waiter is not always the oldest, because of upgrades and priorities.
     let longest = format_duration_ms(lock.waiters.iter().map(|waiter| waiter.waited_ms).max().unwrap_or_default());
     let [name, mode, owner, token, left, waiters] = base_row(lock);
     let principals: BTreeSet<&str> = lock.holders.iter().map(|holder| &*holder.principal).collect();
@@ -185,7 +185,8 @@ fn full_row(lock: &LockInfo) -> Row {
 
 /// Describes the held slots, the longest minimum hold and the reservations, as in `slots 0-2,5; 1 reserved`.
 fn details(lock: &LockInfo) -> String {
-    let mut slots: Vec<u32> = lock.holders.iter().filter_map(|holder| holder.slot).collect();
+    let mut slots: Vec<u32> =
+        lock.holders.iter().flat_map(|holder| slots_of(&holder.slot, &holder.slots)).copied().collect();
     slots.sort_unstable();
     let format_range = |range: &[u32]| match range {
         [first, .., last] => format!("{first}-{last}"),
@@ -198,6 +199,7 @@ fn details(lock: &LockInfo) -> String {
         (!slots.is_empty()).then(|| format!("{noun} {}", ranges.join(","))),
         (min_hold_ms > 0).then(|| format!("min hold {}", format_duration_ms(min_hold_ms))),
         (!lock.reservations.is_empty()).then(|| format!("{} reserved", lock.reservations.len())),
+        lock.semaphore.as_ref().map(semaphore_text),
     ];
     parts.into_iter().flatten().collect::<Vec<_>>().join("; ")
 }
@@ -216,12 +218,12 @@ fn base_row(lock: &LockInfo) -> [String; 6] {
             None => [name, none(), none(), none(), none(), waiters],
         },
         [one] => {
-            let mode = mode_text(one.mode(), one.permits, one.limit);
+            let mode = mode_text(one.mode(), one.permits, capacity(lock).unwrap_or(one.limit));
             [name, mode, one.owner.clone(), one.token.to_string(), format_duration_ms(one.left_ms), waiters]
         }
         [first, ..] => {
             let permits_held: u32 = lock.holders.iter().map(|holder| holder.permits).sum();
-            let mode = mode_text(first.mode(), permits_held, first.limit);
+            let mode = mode_text(first.mode(), permits_held, capacity(lock).unwrap_or(first.limit));
             // The cluster truncates long lists of holders. `permits_held` is then only a lower bound, which is marked
             // with a `+`.
             let is_complete = lock.holders.len() == lock.holder_count as usize;

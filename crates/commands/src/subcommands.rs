@@ -4,16 +4,17 @@ use clap::Subcommand;
 
 use crate::cluster::{self, can_stop, health};
 use crate::{
-    access, acquire, backup, check, convert, elect, force_release, get, history, limits, lock, ls, observe, rate_limit,
-    redis, release, remove, renew, secret, session, set_value, shorten_grace_period, top, track, tracked,
-    transfer_leader, watch,
+    access, acquire, backup, cancel, check, convert, elect, force_release, get, history, limits, lock, ls, observe,
+    rate_limit, redis, release, remove, renew, secret, semaphore, session, set_value, shorten_grace_period, top, track,
+    tracked, transfer_leader, watch,
 };
 
 /// Help text that describes the environment, signals and exit code of the child command.
 const CHILD_COMMAND_HELP: &str = "CMD gets these environment variables: LEASEHOLD_LOCK (lock names, one per line), \
  LEASEHOLD_TOKEN (the fencing token, if there is only one lock), LEASEHOLD_TOKENS (one \"TOKEN NAME\" line per lock), \
  LEASEHOLD_SLOT (with --permits 1 and only one lock: the number of the permit, from 0), LEASEHOLD_SLOTS (with \
- --permits 1: one \"SLOT NAME\" line per lock), LEASEHOLD_ENCLOSING_TOKENS (lets a nested call detect a deadlock), \
+ up to 256 --permits: one \"SLOTS NAME\" line per lock, such as \"0,1 gpus\"), \
+ LEASEHOLD_ENCLOSING_TOKENS (lets a nested call detect a deadlock), \
  LEASEHOLD_LEASE, LEASEHOLD_ENDPOINTS, LEASEHOLD_NAMESPACE, and the paths of the secret and access token files, if \
  any. CMD runs in its own process group. SIGTERM is forwarded to CMD alone, and other signals to that group. A \
  stop that was sent to every process, as by systemd, is not forwarded. After a stop has ended CMD, its remaining \
@@ -52,6 +53,11 @@ pub enum ClientCommand {
     Release(release::ReleaseArgs),
     /// Forcibly release a lock that another client holds
     ForceRelease(force_release::ForceReleaseArgs),
+    /// Remove an owner's waiters from a lock's queue; a holder is never affected
+    Cancel(cancel::CancelArgs),
+    /// Change the limit of a semaphore while it is in use
+    #[command(subcommand)]
+    Semaphore(semaphore::SemaphoreCommand),
     /// Show a lock's holders, its queue and its previous holder
     Get(get::GetArgs),
     /// Show the recent holders of a lock, and the requests that gave up waiting for it

@@ -1,18 +1,24 @@
-//! Reports who holds a lock while a request waits for it, and rejects a wait on a lock held by the enclosing `leasehold
-//! lock`.
+//! Reports who holds a lock while a request waits for it, and how the queue advances. Rejects a wait on a lock held by
+//! the enclosing `leasehold lock`.
 
 use std::time::Duration;
 
+use leasehold_client::clock::{Clock, Moment};
 use leasehold_client::{Client, LockInfo, LockInfoExt, LockMode, LockSpec};
 use leasehold_command_io::broken_pipe;
 use leasehold_command_io::exit::{Exit, Failure};
 use leasehold_command_io::output::{print_notice, sanitize};
 use leasehold_platform::settings;
 
-use super::busy_lock::BusyLock;
+use super::busy_lock::{BusyLock, exceeds};
+use super::lock_format::capacity;
 
 /// How long a request must wait before the wait is reported.
 const REPORT_DELAY: Duration = Duration::from_secs(1);
+/// The shortest time between two reads of the queue position.
+const POSITION_INTERVAL: Duration = Duration::from_secs(3);
+/// Added to that for each waiter, so that all commands in one queue read it at most 20 times a second.
+const POSITION_INTERVAL_PER_WAITER: Duration = Duration::from_millis(50);
 /// The variable in which an enclosing `leasehold lock` passes its lease id to its command.
 const LEASE_VARIABLE: &str = "LEASEHOLD_LEASE";
 /// The variable that lists the fencing tokens of every enclosing `leasehold lock`, separated by spaces.
@@ -36,15 +42,26 @@ pub(super) struct WaitReporter<'a> {
 impl WaitReporter<'_> {
     /// Awaits `request`. If that takes longer than `REPORT_DELAY`, prints who holds the lock.
     pub(super) async fn report_while_waiting<T>(self, request: impl Future<Output = T>) -> T {
+        let started_at = Clock::system().now();
         let report = async {
             tokio::time::sleep(REPORT_DELAY).await;
-            if !self.is_quiet
-                && let Some(text) = self.describe_blocker().await
-            {
-                print_notice(&format!("leasehold: waiting: {text} (use --try to fail instead)"));
+            let mut last = if self.is_quiet { None } else { self.read_blocker(started_at).await };
+            if let Some(blocker) = &last {
+                print_notice(&format!("leasehold: waiting: {} (use --try to fail instead)", blocker.text));
             }
             broken_pipe::record_wait_notice();
-            std::future::pending().await
+            if self.is_quiet {
+                return std::future::pending().await;
+            }
+            loop {
+                let waiter_count = last.as_ref().map_or(0, |last| last.waiter_count);
+                tokio::time::sleep(POSITION_INTERVAL + POSITION_INTERVAL_PER_WAITER * waiter_count).await;
+                let Some(blocker) = self.read_blocker(started_at).await else { continue };
+                if blocker.position.is_some() && blocker.position != last.and_then(|last| last.position) {
+                    print_notice(&format!("leasehold: waiting: {}", blocker.text));
+                }
+                last = Some(blocker);
+            }
         };
         tokio::select! {
             asked = request => asked,
@@ -52,12 +69,14 @@ impl WaitReporter<'_> {
         }
     }
 
-    async fn describe_blocker(self) -> Option<String> {
+    /// Returns the first lock that keeps the request waiting.
+    async fn read_blocker(self, started_at: Moment) -> Option<Blocker> {
         for lock in self.locks {
             // Ignore errors: the acquire request itself reports an unavailable cluster.
             let Ok(found) = self.client.get(&lock.name).await else { continue };
-            if let Some(text) = describe_wait(found, self.owner) {
-                return Some(text);
+            let waited = Clock::system().now().since(started_at);
+            if let Some(blocker) = Blocker::new(found, lock.mode, self.owner, waited) {
+                return Some(blocker);
             }
         }
         None
@@ -98,18 +117,33 @@ impl WaitReporter<'_> {
     }
 }
 
-/// Returns `None` unless `lock` keeps a request of `owner` waiting.
-fn describe_wait(lock: LockInfo, owner: &str) -> Option<String> {
-    let position = lock.waiters.iter().filter(|waiter| waiter.owner == owner).map(|waiter| waiter.position).max();
-    let is_occupied = lock.is_held() || !lock.reservations.is_empty() || lock.delay_left_ms > 0;
-    let is_blocked = match position {
-        Some(position) => is_occupied || position > 1,
-        // The request may be queued under its session's owner, or be granted already, with the response in flight.
-        None => is_occupied && lock.waiter_count > 0 && lock.holders.iter().all(|holder| holder.owner != owner),
-    };
-    let position = position.map_or(String::new(), |position| format!("; position {position} in the queue"));
-    // Omit the waiter count, because it includes this request.
-    is_blocked.then(|| BusyLock::from(LockInfo { waiter_count: 0, ..lock }).to_string() + &position)
+/// A lock that keeps the request waiting.
+struct Blocker {
+    text: String,
+    position: Option<u32>,
+    waiter_count: u32,
+}
+
+impl Blocker {
+    /// Returns `None` unless `lock` keeps the request of `owner` waiting. If the owner has several, the one that has
+    /// been queued for about as long as `waited` is this command's.
+    fn new(lock: LockInfo, mode: LockMode, owner: &str, waited: Duration) -> Option<Self> {
+        let own = lock.waiters.iter().filter(|waiter| waiter.owner == owner);
+        let own = own.min_by_key(|waiter| Duration::from_millis(waiter.waited_ms).abs_diff(waited));
+        let position = own.map(|waiter| waiter.position);
+        let is_too_small = capacity(&lock).is_some_and(|capacity| exceeds(mode, capacity));
+        let is_occupied = lock.is_held() || !lock.reservations.is_empty() || lock.delay_left_ms > 0 || is_too_small;
+        let is_blocked = match position {
+            Some(position) => is_occupied || position > 1,
+            // The request may be queued under its session's owner, or be granted already, with the response in flight.
+            None => is_occupied && lock.waiter_count > 0 && lock.holders.iter().all(|holder| holder.owner != owner),
+        };
+        let waiter_count = lock.waiter_count;
+        // Omit the waiter count, because it includes this request.
+        let mut text = BusyLock::from(LockInfo { waiter_count: 0, ..lock }).to_string();
+        text.extend(position.map(|position| format!("; position {position} in the queue")));
+        is_blocked.then_some(Self { text, position, waiter_count })
+    }
 }
 
 #[cfg(test)]
@@ -136,7 +170,8 @@ mod tests {
                 waiter_count: waiter.is_some().into(),
                 ..LockInfo::default()
             };
-            assert_eq!(describe_wait(lock, "me").is_some(), is_reported, "{holder}, {waiter:?}");
+            let blocker = Blocker::new(lock, LockMode::Exclusive, "me", Duration::ZERO);
+            assert_eq!(blocker.is_some(), is_reported, "{holder}, {waiter:?}");
         }
     }
 }

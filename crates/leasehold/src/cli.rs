@@ -78,7 +78,10 @@ const SECTIONS: [(&str, &[&str]); 7] = [
     ("First steps", &["demo", "dev", "lock", "ls", "get"]),
     ("Use locks", &["acquire", "renew", "release", "check", "convert", "set-value", "session"]),
     ("Elect a leader", &["elect", "observe"]),
-    ("Investigate locks", &["top", "history", "watch", "track", "tracked", "untrack", "force-release"]),
+    (
+        "Investigate locks",
+        &["top", "history", "watch", "track", "tracked", "untrack", "force-release", "cancel", "semaphore"],
+    ),
     ("Run a cluster", &["serve", "cluster", "secret", "access", "limits", "rate-limit", "redis", "debug"]),
     ("Test and measure", &["chaos", "bench"]),
     ("Get help", &["completions", "man"]),

@@ -4,6 +4,7 @@ use leasehold_client::MultiGuard;
 use leasehold_command_connection::args::ClientArgs;
 use leasehold_platform::settings;
 
+use crate::lock_format::slot_list;
 use crate::wait_reporter::{ENCLOSING_TOKENS_VARIABLE, enclosing_tokens};
 
 /// Variables to set. A value of `None` removes the variable.
@@ -65,8 +66,10 @@ fn slot_variables(guard: &MultiGuard) -> [(&'static str, Option<String>); 2] {
         [grant] => guard.slot_of(&grant.name).map(|slot| slot.to_string()),
         _ => None,
     };
-    let lines: Option<Vec<String>> =
-        guard.grants().iter().map(|grant| Some(format!("{} {}", guard.slot_of(&grant.name)?, grant.name))).collect();
+    let line = |name: &str| {
+        Some(slot_list(guard.slots_of(name))).filter(|slots| !slots.is_empty()).map(|slots| format!("{slots} {name}"))
+    };
+    let lines: Option<Vec<String>> = guard.grants().iter().map(|grant| line(&grant.name)).collect();
     [("LEASEHOLD_SLOT", slot), ("LEASEHOLD_SLOTS", lines.map(|lines| lines.join("\n")))]
 }
 

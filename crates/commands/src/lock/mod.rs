@@ -81,6 +81,7 @@ pub(super) struct LockJob {
     pub(super) actor: Option<String>,
     pub(super) lock_delay: Option<Duration>,
     pub(super) min_hold: Option<Duration>,
+    pub(super) priority: i32,
     pub(super) max_hold: Option<Duration>,
     pub(super) signals: SignalArgs,
     pub(super) holder: HolderArgs,
@@ -118,6 +119,7 @@ pub(super) async fn run(args: LockArgs) -> Result<Exit, Failure> {
         actor: request.actor,
         lock_delay: request.lock_delay,
         min_hold: request.min_hold,
+        priority: request.queue.priority,
         max_hold,
         signals,
         holder: request.holder,
@@ -218,6 +220,7 @@ async fn send_acquire<L>(
     if let Some(min_hold) = job.min_hold {
         request = request.min_hold(min_hold);
     }
+    request = request.priority(job.priority);
     match job.wait {
         Wait::Try => match request.try_acquire().await? {
             TryAcquire::Acquired(guard) => Ok(Some(guard)),

@@ -39,6 +39,7 @@ mod min_hold_and_slots;
 mod nested_locks;
 mod not_found;
 mod observe;
+mod pools_and_queues;
 mod pty;
 mod redis;
 mod redis_copy;

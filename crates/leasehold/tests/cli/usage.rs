@@ -64,7 +64,7 @@ fn commands_exit_69_promptly_without_cluster() {
                  | watch | observe a | session open | session ls | session close 00000000000000010000000000000001 \
                  | session get 00000000000000010000000000000001 | session keep-alive 00000000000000010000000000000001 \
                  | cluster status | cluster raise-level | cluster transfer-leader | limits get | limits set a=1 | bench uncontended \
-                 | bench contended --locks 2";
+                 | bench contended --locks 2 | cancel a --owner x | semaphore set a --limit 1 | semaphore ls";
     for subcommand in subcommands.split('|') {
         let subcommand: Vec<&str> = subcommand.split_whitespace().collect();
         let (name, rest) =
