@@ -85,9 +85,9 @@ impl SimOptions {
         self.mutex.unwrap_or(self.seed % 7 >= 4)
     }
 
-    /// Returns whether the client of pools runs. The seeded bugs name none of these seeds.
+    /// Returns whether the pool client runs. The seeded bugs name none of these seeds.
     pub(super) fn includes_pool_client(&self) -> bool {
-        self.pools.unwrap_or(self.seed % 11 >= 5)
+        self.pools.unwrap_or(matches!(self.seed % 11, 2..=4 | 6))
     }
 
     /// Returns whether the options demand clients that need a recent format level and have no access token.

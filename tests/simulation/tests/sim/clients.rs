@@ -64,7 +64,7 @@ fn lock_renew_and_unlock_keep_their_promises_under_faults() {
 }
 
 #[test]
-fn pools_keep_their_rules_under_faults() {
+fn pool_checks_pass_under_faults() {
     let args =
         "--seed 2 --once --steps 6000 --clients 2 --round-trip 0 --fixed-members --only kill --level 10 --pools true";
     let (output, summary) = run_sim(&args.split(' ').collect::<Vec<_>>()).unwrap();

@@ -14,7 +14,7 @@ use self::calls::PoolClient;
 use crate::clock::Moment;
 use crate::history::{PoolHoldState, PoolLimit, Recorder};
 
-/// The TTL of the holds. It outlasts a round, so they need no renewals.
+/// The TTL of the holds. It outlasts a round without faults, so they need no renewals.
 pub const POOL_TTL: Duration = Duration::from_secs(30);
 /// Shorter than the cluster's memory of an ended request, beyond which calls are not checked.
 const ROUND_MS_MAX: u64 = 40_000;

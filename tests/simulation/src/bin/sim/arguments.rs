@@ -24,7 +24,7 @@ pub(super) const USAGE: &str =
   --round-trip MS  between sites; 0 is a single site (drawn from the seed: up to 300 in a third of the seeds)
   --websocket   every seed has clients on /v1/connect instead of Redis, Dapr and watches (default: even seeds without access tokens)
   --mutex BOOL  whether clients call Lock, Renew and Unlock; true rules out access tokens (3 of 7 seeds without access tokens)
-  --pools BOOL  whether a client changes stored limits, sets priorities and cancels waits (6 of 11 seeds)
+  --pools BOOL  whether a client changes stored limits, sets priorities and cancels waits (4 of 11 seeds)
   --without FAULTS  skip these comma-separated faults when they are drawn
   --only FAULT  every fault that is drawn is this one
   --persistent FAULT:ROLE  the fault left in place after recovery, such as closed-ports:leader; two with a comma between them; or any, or none (any in half of the seeds, none with --only)
