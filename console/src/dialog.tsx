@@ -83,7 +83,7 @@ export function Dialog<T>(props: DialogProps<T>) {
     } catch (error) {
       const isApiError = error instanceof ApiError;
       if (isApiError && [401, 403].includes(error.status)) setNeedsSecret(true);
-      if (!isApiError) setError("No response: the request may have taken effect. Retrying is safe.");
+      if (!isApiError) setError("No response: the request may have taken effect. Check that before you retry.");
       else if (error.reason === "TOKEN_NEEDED") setError(acceptsUseRole ? TOKEN_REQUIRED_MESSAGE : ADMIN_REQUIRED_MESSAGE);
       else setError(error.message);
     }

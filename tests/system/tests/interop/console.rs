@@ -93,6 +93,7 @@ macro_rules! scenarios {
 }
 
 scenarios! { incidents:
+    shrinking_pool on Setup::Nodes(1),
     status_error on Setup::Nodes(3),
     never_renewed on Setup::Nodes(3),
     frozen_holder on Setup::Nodes(1),
@@ -105,6 +106,8 @@ scenarios! { incidents:
 }
 
 scenarios! { everyday:
+    cancel_wait on Setup::Nodes(1),
+    cancel_as_principal on Setup::Tls,
     identity on Setup::Tls,
     search on Setup::Nodes(1),
     longest_held on Setup::Nodes(1),

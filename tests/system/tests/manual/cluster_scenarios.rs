@@ -19,9 +19,12 @@ fn run_bash(script: &ClusterScript, arguments: &[&str], code: i32) -> Result<Str
 }
 
 async fn run_scenario(arguments: &[&str], code: i32) -> Result<String> {
+    run_scenario_on(3, arguments, code).await
+}
+
+async fn run_scenario_on(node_count: usize, arguments: &[&str], code: i32) -> Result<String> {
     // Five nodes of a debug build need a whole core under the check's load. With less, the run is inconclusive.
-    let has_five_nodes = arguments.join(" ").contains("--nodes 5");
-    let _permit = if has_five_nodes { acquire_all_cluster_permits().await } else { acquire_cluster_permit().await };
+    let _permit = if node_count > 3 { acquire_all_cluster_permits().await } else { acquire_cluster_permit().await };
     let script = ClusterScript::new()?;
     let text = run_bash(&script, arguments, code)?;
     ensure!(std::net::TcpStream::connect(script.client_address(1)).is_err(), "{arguments:?} has left a node running");
@@ -30,10 +33,21 @@ async fn run_scenario(arguments: &[&str], code: i32) -> Result<String> {
 }
 
 async fn ensure_passes(arguments: &[&str]) -> Result<String> {
-    let text = run_scenario(arguments, 0).await?;
+    ensure_passes_on(3, arguments).await
+}
+
+async fn ensure_passes_on(node_count: usize, arguments: &[&str]) -> Result<String> {
+    let text = run_scenario_on(node_count, arguments, 0).await?;
     ensure!(text.lines().any(|line| line.starts_with("PASSED: ") && line.contains("leasehold chaos")), "{text}");
-    for check in ["no two holders", "a lock held", "fencing tokens", "each lock is", "service resumes", "no node exits"]
-    {
+    for check in [
+        "no two holders",
+        "a lock held",
+        "fencing tokens",
+        "each lock is",
+        "service resumes",
+        "no node exits",
+        "grants stay within",
+    ] {
         ensure!(text.lines().any(|line| line.starts_with(check) && line.ends_with(" ok")), "{check}: {text}");
     }
     Ok(text)
@@ -64,7 +78,7 @@ async fn random_faults_passes_with_five_nodes_and_a_secret() -> Result<()> {
     let seed = (std::process::id() % 32_768).to_string();
     let arguments = ["deploy/local/random-faults.sh", "--nodes", "5", "--secret-file", "secret", "10", &seed];
     println!("to repeat the faults of seed {seed}, run: {}", arguments.join(" "));
-    ensure_passes(&arguments).await.map(drop)
+    ensure_passes_on(5, &arguments).await.map(drop)
 }
 
 #[tokio::test]
@@ -79,7 +93,7 @@ async fn rolled_back_disks_fails_with_the_operations_that_show_it() -> Result<()
 async fn scenario_of_the_chaos_page_passes_and_its_timeline_shows_the_faults() -> Result<()> {
     let scenario = block_with("docs/chaos.md", "check faults")?;
     ensure!(scenario.lines().count() <= 10);
-    let text = ensure_passes(&["-c", &scenario]).await?;
+    let text = ensure_passes_on(5, &["-c", &scenario]).await?;
     for part in ["on 5 nodes", "under 3 faults", "cut 1 2 --one-way</title>", "disk 3 500ms</title>"] {
         ensure!(text.contains(part), "{part}: {text}");
     }

@@ -10,7 +10,7 @@ use super::host::{Host, wait_for_waiters};
 use super::page::{DEPLOY_QUEUE_HEADING, Recipe};
 
 const LOCK: &str = "shop/deploy";
-const EXIT_NOT_ACQUIRED: i32 = 75;
+const EXIT_REJECTED: i32 = 65;
 
 /// Starts a deploy that appends its name to the file `deployed` once it has the lock.
 fn start_deploy(name: &str, dir: &Path, dev: &DevNode, command: &str) -> Result<Host> {
@@ -31,7 +31,7 @@ async fn hotfix_goes_first_and_newer_commit_replaces_waiting_one() -> Result<()>
 
     let mut newest = start_deploy("newest", dir.path(), &dev, &commit_command)?;
     let (status, output) = (outdated.wait_for_exit().await?, outdated.output());
-    ensure!(status.code() == Some(EXIT_NOT_ACQUIRED) && output.ends_with(&cancelled_output), "{status}: {output}");
+    ensure!(status.code() == Some(EXIT_REJECTED) && output.ends_with(&cancelled_output), "{status}: {output}");
     wait_for_waiters(&dev, LOCK, 1).await?;
 
     let mut hotfix = start_deploy("hotfix", dir.path(), &dev, &hotfix_command)?;
