@@ -56,7 +56,7 @@ pub(crate) struct LockRequestArgs {
     /// Acquire N of the --limit permits of a semaphore
     #[arg(long, requires = "limit", value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     permits: Option<u32>,
-    /// Total number of permits in the semaphore; all of its clients must use the same value
+    /// Total number of permits in the semaphore; all of its clients must use the same value, unless a limit is stored
     #[arg(long, requires = "permits", value_name = "M", value_parser = clap::value_parser!(u32).range(1..))]
     limit: Option<u32>,
     /// Lease TTL: the lock expires unless renewed within this time (default: 30s)

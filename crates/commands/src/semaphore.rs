@@ -1,6 +1,9 @@
 //! `leasehold semaphore`: stores the limits of semaphores in the cluster.
 
-use leasehold_client::{SemaphoreSetting, Setting, SettingChange, SettingKind, change_setting, settings};
+use leasehold_client::{
+    ChangeSettingResponse, ClientOptions, Error, SemaphoreSetting, Setting, SettingChange, SettingKind, change_setting,
+    settings,
+};
 use leasehold_command_connection::args::ClientArgs;
 use leasehold_command_io::args::OutputArgs;
 use leasehold_command_io::exit::{Exit, Failure};
@@ -12,6 +15,8 @@ use super::lock_format::slot_list;
 use super::{diagnose, print_result};
 
 const HEADER: [&str; 3] = ["SEMAPHORE", "LIMIT", "EXCLUDED"];
+/// A longer range of slots is cut off here, which is still more than the cluster accepts.
+const RANGE_LEN_MAX: usize = 1_024;
 
 #[derive(Debug, clap::Subcommand)]
 pub enum SemaphoreCommand {
@@ -22,7 +27,7 @@ pub enum SemaphoreCommand {
         /// Number of slots; 0 pauses the semaphore
         #[arg(long, value_name = "N")]
         limit: u32,
-        /// Slots that are not granted again, such as 2,5; those of an earlier `set` return to service
+        /// Slots that are not granted again, such as 2,5 or 2-5; those of an earlier `set` return to service
         #[arg(long, value_name = "SLOTS", value_parser = parse_slots)]
         exclude: Vec<SlotList>,
         #[command(flatten)]
@@ -54,9 +59,15 @@ pub struct SlotList(Vec<u32>);
 /// An empty list is valid, so that a script can pass a variable.
 fn parse_slots(text: &str) -> Result<SlotList, String> {
     let slots = text.split([',', ' ']).map(str::trim).filter(|slot| !slot.is_empty());
-    let parse =
-        |slot: &str| slot.parse().map_err(|_| format!("{slot:?} is not a slot: list numbers from 0, such as 2,5"));
-    slots.map(parse).collect::<Result<_, _>>().map(SlotList)
+    let mut list = Vec::new();
+    for item in slots {
+        let (first, last) = item.split_once('-').unwrap_or((item, item));
+        match (first.parse::<u32>(), last.parse::<u32>()) {
+            (Ok(first), Ok(last)) if first <= last => list.extend((first..=last).take(RANGE_LEN_MAX)),
+            _ => return Err(format!("{item:?} is not a slot: list numbers from 0, such as 2,5 or 2-5")),
+        }
+    }
+    Ok(SlotList(list))
 }
 
 #[derive(Debug, Serialize)]
@@ -96,7 +107,7 @@ async fn set(name: String, limit: u32, exclude: Vec<u32>, args: &SemaphoreArgs) 
     let options = args.client.options();
     let setting =
         to_setting(SemaphoreSetting { namespace: options.namespace.clone(), name, limit: Some(limit), exclude });
-    let response = diagnose(&options, change_setting(&options, SettingChange::Set(setting)).await).await?;
+    let response = apply(&options, SettingChange::Set(setting)).await?;
     let stored = response.setting.and_then(StoredLimitJson::from_setting);
     print_result(args.output.output, &stored, || output::print_table(HEADER, stored.iter().map(StoredLimitJson::row)))
 }
@@ -110,7 +121,7 @@ async fn unset(name: String, args: &SemaphoreArgs) -> Result<(), Failure> {
         limit: None,
         exclude: Vec::new(),
     });
-    let response = diagnose(&options, change_setting(&options, SettingChange::Remove(setting)).await).await?;
+    let response = apply(&options, SettingChange::Remove(setting)).await?;
     let previous = response.previous.and_then(StoredLimitJson::from_setting);
     let removed = previous.is_some();
     print_result(args.output.output, &json!({"namespace": namespace, "name": name, "removed": removed}), || {
@@ -129,12 +140,27 @@ async fn list(args: &SemaphoreArgs) -> Result<(), Failure> {
     let options = args.client.options();
     let all = diagnose(&options, settings(&options).await).await?.into_iter().filter_map(StoredLimitJson::from_setting);
     let limits: Vec<_> = all.filter(|stored| stored.namespace == options.namespace).collect();
+    if limits.is_empty() {
+        // The settings omit the namespaces that the client may not read, whereas this call is denied.
+        diagnose(&options, leasehold_client::limits(&options, Some(&options.namespace)).await).await?;
+    }
     print_result(args.output.output, &limits, || {
         output::print_table(HEADER, limits.iter().map(StoredLimitJson::row));
         if limits.is_empty() {
             print_notice(&format!("leasehold: no stored limits found in namespace {}", options.namespace));
         }
     })
+}
+
+async fn apply(options: &ClientOptions, change: SettingChange) -> Result<ChangeSettingResponse, Failure> {
+    match change_setting(options, change).await {
+        // To a node that does not know this kind of setting, the request has none.
+        Err(Error::InvalidArgument { field, .. }) if field == "kind" => Err(Failure::new(
+            Exit::Rejected,
+            "this node does not support stored limits: upgrade all nodes, then run `leasehold cluster raise-level`",
+        )),
+        result => diagnose(options, result).await,
+    }
 }
 
 fn to_setting(semaphore: SemaphoreSetting) -> Setting {

@@ -142,6 +142,9 @@ impl Blocker {
         // Omit the waiter count, because it includes this request.
         let mut text = BusyLock::from(LockInfo { waiter_count: 0, ..lock }).to_string();
         text.extend(position.map(|position| format!("; position {position} in the queue")));
+        if is_too_small {
+            text.push_str("; others go first until the semaphore has enough permits for this request");
+        }
         is_blocked.then_some(Self { text, position, waiter_count })
     }
 }

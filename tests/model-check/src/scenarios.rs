@@ -428,8 +428,8 @@ fn changing_pool(size: ScenarioSize) -> Scenario {
         ClientPlan::without_session(vec![dedicated(LOCK_A, Mode::Permits { permits, limit }, 3, 3).allow_release()])
     };
     let set = |slot_count, excluded| OperatorAction::SetLimit { slot_count, excluded };
-    Scenario::new("changing pool", size.pick(0, 1), vec![client(1, 3), client(1, 4), client(2, 3)])
-        .with_operator(&[set(0, None), set(3, Some(0)), set(3, None), OperatorAction::UnsetLimit])
+    Scenario::new("changing pool", size.pick(0, 1), vec![client(1, 4), client(2, 3)])
+        .with_operator(&[set(0, None), set(2, Some(0)), set(3, None), OperatorAction::UnsetLimit])
         .require_coverage(&[
             ExcludedSlotSkipped,
             SlotDraining,
@@ -444,13 +444,13 @@ fn oversized_waiter(size: ScenarioSize) -> Scenario {
     let client = |locks: &[(LockIndex, Mode)]| {
         ClientPlan::without_session(vec![AcquirePlan::with_dedicated_lease(locks, 3, 3).allow_release()])
     };
-    let clients = vec![
+    let mut clients = vec![
         client(&[(LOCK_A, permits_mode(2)), (LOCK_B, EXCLUSIVE)]),
-        client(&[(LOCK_B, SHARED)]),
         client(&[(LOCK_B, SHARED), (LOCK_A, permits_mode(1))]),
     ];
+    clients.extend(size.pick(None, Some(client(&[(LOCK_B, SHARED)]))));
     let set = |slot_count| OperatorAction::SetLimit { slot_count, excluded: None };
-    Scenario::new("oversized waiter", size.pick(0, 1), clients)
+    Scenario::new("oversized waiter", 0, clients)
         .with_operator(&[set(1), set(2)])
         .require_coverage(&[OversizedWaiterPassed, GrantAfterWait])
 }

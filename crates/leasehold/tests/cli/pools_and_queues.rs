@@ -39,7 +39,7 @@ fn pool_shows_what_is_draining_and_grants_only_slots_in_service() {
 #[test]
 fn stored_limit_is_audited_and_survives_a_restart_and_a_restore() {
     let mut cluster = Cluster::start();
-    cluster.run(["semaphore", "set", "a", "--limit=8", "--exclude=2,5", "--namespace=ml"]).expect_success();
+    cluster.run(["semaphore", "set", "a", "--limit=8", "--exclude=2,5-6", "--namespace=ml"]).expect_success();
     cluster.run(["cancel", "a", "--owner=ci"]).expect_success();
     let mut backup = tempfile::NamedTempFile::new().unwrap();
     backup.write_all(cluster.run(["cluster", "backup"]).stdout.as_bytes()).unwrap();
@@ -47,7 +47,7 @@ fn stored_limit_is_audited_and_survives_a_restart_and_a_restore() {
     assert!(log.contains("set_semaphore") && log.contains("cancel_waiters"), "{log}");
     let restored = Cluster::start_empty(1, &[]);
     restored.run(["cluster", "init", "--from", backup.path().to_str().unwrap(), "--grace-period=0s"]).expect_success();
-    let expected = json!([{"namespace": "ml", "name": "a", "limit": 8, "excluded": [2, 5]}]);
+    let expected = json!([{"namespace": "ml", "name": "a", "limit": 8, "excluded": [2, 5, 6]}]);
     let list = |cluster: &Cluster| cluster.run(["semaphore", "ls", "--namespace=ml", "-o", "json"]).json();
     assert_eq!(list(&restored), expected);
     assert_eq!(list(&restored.kill_and_restart()), expected);

@@ -68,7 +68,11 @@ fn commands_exit_69_promptly_without_cluster() {
     for subcommand in subcommands.split('|') {
         let subcommand: Vec<&str> = subcommand.split_whitespace().collect();
         let (name, rest) =
-            subcommand.split_at(if ["bench", "cluster", "limits", "session"].contains(&subcommand[0]) { 2 } else { 1 });
+            subcommand.split_at(if ["bench", "cluster", "limits", "semaphore", "session"].contains(&subcommand[0]) {
+                2
+            } else {
+                1
+            });
         let clock = Clock::system();
         let start = clock.now();
         let run = run(leasehold().args(name).args(["--endpoints", CLOSED_ENDPOINT, "--timeout", "300ms"]).args(rest));

@@ -30,6 +30,9 @@ const UNNAMED_LIMITS: &[(&str, &str, &str)] = &[
     ("Length of a namespace name", LIMITS_PATH, "NAMESPACE_BYTES_MAX"),
     ("Locks in one release", LIMITS_PATH, "RELEASES_MAX"),
     ("Leases in one renewal", LIMITS_PATH, "RENEWALS_MAX"),
+    ("Priority of a request, above or below 0", LIMITS_PATH, "PRIORITY_MAX"),
+    ("Permits of a grant that names its slots", LIMITS_PATH, "SLOTS_PER_GRANT_MAX"),
+    ("Excluded slots of a semaphore", LIMITS_PATH, "EXCLUDED_SLOTS_MAX"),
     (
         "Actors in a deadlock; a longer cycle is not detected",
         "crates/state-machine/src/outcome.rs",

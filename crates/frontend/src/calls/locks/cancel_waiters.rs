@@ -27,7 +27,12 @@ impl LockCalls {
         rules::check_text("owner", &message.owner, usize::MAX)?;
         let audit = self.context.begin_audit(client, AuditAction::CancelWaiters(message.clone()));
         let cancelled = self.cancel_waits_of(&message, time, &client).await;
-        audit.finish(cancelled, |response| if response.cancelled > 0 { "done" } else { "none_cancelled" })
+        audit.finish(cancelled, |response| match (response.cancelled, response.denied) {
+            (0, 0) => "none_cancelled",
+            (0, _) => "all_denied",
+            (_, 0) => "done",
+            _ => "some_denied",
+        })
     }
 
     async fn cancel_waits_of(
