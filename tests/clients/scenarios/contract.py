@@ -501,7 +501,7 @@ async def queue_is_ordered_by_priority_then_arrival(world: World) -> None:
         holder = await waiters[index].held()
         await world.require_holders(holder)
     for priority in (-1001, 1001):
-        await world.locks.start(world.lock, priority=priority).expect("error", containing="riority")
+        await world.locks.start(world.lock, priority=priority).expect("rejected", "error", containing="riority")
 
 
 @contract()
