@@ -17,8 +17,10 @@ KEYWORDS = re.compile(r"^/components/\w+|/content/.*?/schema|/(?:oneOf|anyOf|all
 # The crates that define the output of `-o json`, here or in the release.
 OUTPUT_CRATES = ("json", "commands", "command-io", "command-connection", "connection", "bench", "chaos", "redis-copy")
 # rustfmt indents the closing brace like the attribute.
-SERIALIZED_TYPE = re.compile(r"^( *)#\[derive\([^)]*\bSerialize\b[^{;]*\{\n(.*?)^\1\}", re.MULTILINE | re.DOTALL)
-FIELD = re.compile(r"((?:#\[[^\]]*\]\s*)*)(?:pub\S* )?(?:r#)?(\w+): ")
+SERIALIZED_TYPE = re.compile(
+    r"^( *)#\[derive\([^)]*\bSerialize\b[^{;]*?(?:struct|enum) (\w+)[^{;]*\{\n(.*?)^\1\}", re.MULTILINE | re.DOTALL
+)
+FIELD = re.compile(r"((?:#\[[^\]]*\]\s*)*)(?:pub\S* )?(?:r#)?(\w+): (\w*)")
 
 
 def schema_names(value: object, path: str = "") -> Iterator[str]:
@@ -37,19 +39,24 @@ def compare_schema(file: str, released: Path) -> list[Change]:
     return missing(old, new, lambda path: KEYWORDS.sub("", path).strip("/").replace("/", "."))
 
 
-def serialized_names(body: str) -> Iterator[str]:
-    for attributes, name in FIELD.findall(re.sub(r"//.*", "", body)):
-        if not re.search(r"\b(skip|skip_serializing|flatten)\b", attributes):
+def serialized_names(body: str, bodies: dict[str, str]) -> Iterator[str]:
+    """A flattened field stands for the fields of its type, which `bodies` has by name."""
+    for attributes, name, type_name in FIELD.findall(re.sub(r"//.*", "", body)):
+        if re.search(r"\bflatten\b", attributes):
+            yield from serialized_names(bodies.get(type_name, ""), bodies)
+        elif not re.search(r"\b(skip|skip_serializing)\b", attributes):
             yield from re.findall(r'rename = "(.*?)"', attributes) or [name]
 
 
 def output_objects(checkout: Path) -> Iterator[set[str]]:
     """Yields the field names of each type that derives `Serialize`, and of each `json!` object."""
+    types = []
     for crate in OUTPUT_CRATES:
-        for file in checkout.glob(f"crates/{crate}/src/**/*.rs"):
+        for file in sorted(checkout.glob(f"crates/{crate}/src/**/*.rs")):
             code = "" if file.stem == "tests" else file.read_text().partition("#[cfg(test)]\nmod tests {")[0]
-            yield from (set(serialized_names(body)) for _, body in SERIALIZED_TYPE.findall(code))
+            types += [(name, body) for _, name, body in SERIALIZED_TYPE.findall(code)]
             yield from (set(re.findall(r'"(\w+)":', body)) for body in re.findall(r"json!\(\{(.*?)\}\)", code, re.DOTALL))
+    yield from (set(serialized_names(body, dict(types))) for _, body in types)
 
 
 def compare_output(released: Path) -> list[Change]:
