@@ -3,14 +3,13 @@
 //! Nodes of older builds reject extension fields. An outcome has them only at a format level that all nodes support.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::DecodeError;
 use super::tail::{self, tail};
-use crate::{LEVEL_MIN_HOLD, LEVEL_PERMIT_SLOTS, LEVEL_SLOT_LISTS, Outcome};
+use crate::{GrantedLock, LEVEL_MIN_HOLD, LEVEL_PERMIT_SLOTS, LEVEL_SLOT_LISTS, Outcome};
 
 #[derive(Serialize, Deserialize)]
 struct EncodedOutcome<'a> {
@@ -23,7 +22,7 @@ struct EncodedOutcome<'a> {
     single_slots: Vec<Option<u32>>,
     /// By the index of the granted lock, for those that have several slots.
     #[serde(skip)]
-    slot_lists: BTreeMap<usize, Vec<u32>>,
+    slot_lists: Vec<(usize, Vec<u32>)>,
 }
 
 tail!(EncodedOutcome<'_> {
@@ -39,7 +38,7 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
         Outcome::Held(held) => (held.min_hold_left_ms, &[][..]),
         _ => (0, &[][..]),
     };
-    let (mut single_slots, mut slot_lists) = (Vec::new(), BTreeMap::new());
+    let (mut single_slots, mut slot_lists) = (Vec::new(), Vec::new());
     for (index, lock) in grants.iter().enumerate() {
         match lock.slots[..] {
             [] => {}
@@ -47,27 +46,36 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
                 single_slots.resize(grants.len(), None);
                 single_slots[index] = Some(slot);
             }
-            _ => drop(slot_lists.insert(index, lock.slots.clone())),
+            _ => slot_lists.push((index, lock.slots.clone())),
         }
     }
     tail::encode(&EncodedOutcome { outcome: Cow::Borrowed(outcome), min_hold_ms, single_slots, slot_lists })
 }
 
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
-    let EncodedOutcome { outcome, min_hold_ms, single_slots, mut slot_lists } = tail::decode(bytes)?;
+    let EncodedOutcome { outcome, min_hold_ms, single_slots, slot_lists } = tail::decode(bytes)?;
     let mut outcome = outcome.into_owned();
     match &mut outcome {
         Outcome::Granted(granted) => {
             granted.min_hold_ms = min_hold_ms;
             if !single_slots.is_empty() || !slot_lists.is_empty() {
-                for (index, lock) in Arc::make_mut(&mut granted.grants).iter_mut().enumerate() {
-                    lock.slots = slot_lists.remove(&index).unwrap_or_default();
-                    lock.slots.extend(single_slots.get(index).copied().flatten());
-                }
+                add_slots(Arc::make_mut(&mut granted.grants), single_slots, slot_lists);
             }
         }
         Outcome::Held(held) => held.min_hold_left_ms = min_hold_ms,
         _ => {}
     }
     Ok(outcome)
+}
+
+#[cold]
+fn add_slots(grants: &mut [GrantedLock], single_slots: Vec<Option<u32>>, slot_lists: Vec<(usize, Vec<u32>)>) {
+    for (lock, slot) in grants.iter_mut().zip(single_slots) {
+        lock.slots.extend(slot);
+    }
+    for (index, slots) in slot_lists {
+        if let Some(lock) = grants.get_mut(index) {
+            lock.slots = slots;
+        }
+    }
 }

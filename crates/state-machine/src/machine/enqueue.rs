@@ -15,17 +15,18 @@ impl StateMachine {
     /// Queues the request, unless a queue is full or the wait would close a cycle.
     pub(super) fn start_wait(&mut self, acquire: &Acquire, claim: Claim, hash: BodyHash) -> Result<Outcome, Rejection> {
         let waiters_max = self.tables.limits(&acquire.namespace).waiters_per_lock_max;
-        if self.longest_queue_len(&claim.locks) >= waiters_max {
+        let queue_len = self.longest_queue_len(&claim.locks);
+        if queue_len >= waiters_max {
             let rejection = limit_reached("waiters_per_lock_max", u64::from(waiters_max));
             return self.record_rejection(acquire, Some(hash), RecordedRejection::Rejected(rejection));
         }
         if let Some(deadlock) = self.tables.find_deadlock(&claim, &mut self.deadlock_steps_left) {
             return self.record_rejection(acquire, Some(hash), RecordedRejection::Deadlock(deadlock));
         }
-        Ok(self.enqueue(acquire, claim, hash))
+        Ok(self.enqueue(acquire, claim, hash, queue_len))
     }
 
-    fn enqueue(&mut self, acquire: &Acquire, mut claim: Claim, body_hash: BodyHash) -> Outcome {
+    fn enqueue(&mut self, acquire: &Acquire, mut claim: Claim, body_hash: BodyHash, queue_len: u32) -> Outcome {
         for requested in &mut claim.locks {
             requested.lock = self.tables.intern_lock(requested.lock.clone());
         }
@@ -33,7 +34,11 @@ impl StateMachine {
         let queued_at = self.now();
         let deadline = queued_at.plus_ms(wait_ms);
         let id = WaiterId(self.tables.header().next_waiter);
-        let ahead = if claim.converted_token().is_some() { 0 } else { self.count_ahead(id, &claim) };
+        let ahead = match claim.converted_token() {
+            Some(_) => 0,
+            None if self.tables.may_overtake(&claim) => self.count_ahead(id, &claim),
+            None => queue_len,
+        };
         self.tables.header_mut().next_waiter += 1;
         let waiter = Waiter { claim, queued_at, deadline, serving_node: None, dirty_state: DirtyState::default() };
         self.tables.insert_waiter(id, waiter);

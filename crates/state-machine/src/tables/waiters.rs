@@ -205,14 +205,17 @@ impl Tables {
         }
     }
 
+    /// Returns false if a new request is sure to join the end of its queues, which spares it a lookup of each lock.
+    pub(crate) fn may_overtake(&self, claim: &Claim) -> bool {
+        claim.priority > 0 || self.negative_priority_count > 0
+    }
+
     /// Iterates over the locks on which a new request would go ahead of a waiter.
     pub(crate) fn overtaken_locks<'a>(&self, claim: &'a Claim) -> impl Iterator<Item = &'a RequestedLock> {
-        // Spares most requests a lookup of each lock.
-        let may_overtake = claim.priority > 0 || self.negative_priority_count > 0;
         let overtakes = |requested: &&RequestedLock| {
             self.locks.get(&requested.lock).is_some_and(|lock| lock.has_waiter_below(claim.priority))
         };
-        claim.locks[..if may_overtake { claim.locks.len() } else { 0 }].iter().filter(overtakes)
+        claim.locks[..if self.may_overtake(claim) { claim.locks.len() } else { 0 }].iter().filter(overtakes)
     }
 
     /// Returns the owner in the claim or, for a conversion, the owner of the existing grant.
