@@ -429,7 +429,7 @@ fn changing_pool(size: ScenarioSize) -> Scenario {
     };
     let set = |slot_count, excluded| OperatorAction::SetLimit { slot_count, excluded };
     Scenario::new("changing pool", size.pick(0, 1), vec![client(1, 4), client(2, 3)])
-        .with_operator(&[set(0, None), set(2, Some(0)), set(3, None), OperatorAction::UnsetLimit])
+        .with_operator(&[set(0, None), set(2, Some(0)), set(4, Some(0)), OperatorAction::UnsetLimit])
         .require_coverage(&[
             ExcludedSlotSkipped,
             SlotDraining,
