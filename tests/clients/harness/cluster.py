@@ -76,6 +76,9 @@ class Cluster(LocalCluster):
             status, reply = await node.request(f"/v1/{name}", fields, self._token)
             if status < 500:
                 break
+            # A node that was frozen may report that it is ready before it learns that it has to catch up.
+            if json.loads(reply).get("reason") == "NOT_READY":
+                await node.until_ready()
         if status != 200:
             raise CommandError(f"/v1/{name} returned {status}: {reply!r}")
         return json.loads(reply)
